@@ -27,19 +27,19 @@ pub async fn set_nx(servers: &Servers, clients: usize, pipeline: usize, seconds:
     redis_benchmark(servers, clients, pipeline, (probe * seconds as f64) as u64 + 1).await
 }
 
-const KEY: &str = "\\set a random(1, 1000000000)\n\\set b random(1, 1000000000)\n";
+const RANDOM_KEY_PARTS: &str = "\\set a random(1, 1000000000)\n\\set b random(1, 1000000000)\n";
 
 /// Inserts new text keys with a prepared `INSERT … ON CONFLICT DO NOTHING`, one per transaction. Returns the keys per second.
 pub async fn insert(servers: &Servers, clients: usize, seconds: u64) -> anyhow::Result<f64> {
     let sql = "INSERT INTO peer VALUES ('eu_order-' || :a::text || '-' || :b::text) ON CONFLICT DO NOTHING;\n";
-    pgbench_rate(servers, clients, &format!("{KEY}{sql}"), seconds).await
+    pgbench_rate(servers, clients, &format!("{RANDOM_KEY_PARTS}{sql}"), seconds).await
 }
 
 /// Inserts each key as open, and marks it as done in a second transaction. Returns the keys per second.
 pub async fn insert_and_update(servers: &Servers, clients: usize, seconds: u64) -> anyhow::Result<f64> {
     let sql = "INSERT INTO peer_pairs VALUES ('eu_order-' || :a::text || '-' || :b::text, false, now()) ON CONFLICT DO NOTHING;\n\
                UPDATE peer_pairs SET done = true, at = now() WHERE key = 'eu_order-' || :a::text || '-' || :b::text;\n";
-    pgbench_rate(servers, clients, &format!("{KEY}{sql}"), seconds).await
+    pgbench_rate(servers, clients, &format!("{RANDOM_KEY_PARTS}{sql}"), seconds).await
 }
 
 async fn pgbench_rate(servers: &Servers, clients: usize, sql: &str, seconds: u64) -> anyhow::Result<f64> {

@@ -1,4 +1,4 @@
-//! Measures how fast the service issues idempotency keys and ids.
+//! Measures how fast the service generates idempotency keys (`/tokens`) and unique ids (`/ids`) for its callers.
 
 use std::time::{Duration, Instant};
 
@@ -27,6 +27,7 @@ pub async fn measure(servers: &Servers) -> anyhow::Result<Vec<Measurement>> {
     ])
 }
 
+/// Requests `n` items per call, and returns the items per second. `item_marker` occurs once per item in a response.
 async fn rate(servers: &Servers, path: String, n: usize, item_marker: &'static [u8]) -> anyhow::Result<f64> {
     let started_at = Instant::now();
     let until = started_at + Duration::from_secs(SECONDS);

@@ -24,7 +24,7 @@ pub struct Outcome {
     pub generator_us_per_key: f64,
 }
 
-/// Runs a load on keys of `home` for `seconds`. A different `salt` gives different new keys.
+/// Runs a load on keys with the region prefix `home` for `seconds`. A different `salt` gives different new keys.
 pub async fn run(port: u16, topic: &str, home: &'static str, load: Load, seconds: u64, salt: u64) -> anyhow::Result<Outcome> {
     let stopwatch = Stopwatch::start();
     let until = Instant::now() + Duration::from_secs(seconds);
@@ -66,6 +66,7 @@ impl Stopwatch {
     }
 }
 
+/// Sends checks over one connection until the deadline. Returns the number of keys, and the latency of each request.
 async fn connection(
     port: u16,
     topic: String,

@@ -46,20 +46,20 @@ enum Work {
 
 /// A row of the result table.
 #[derive(Debug)]
-pub struct Spec {
+pub struct RowSpec {
     pub name: &'static str,
     work: Work,
     batch: usize,
     callers: usize,
 }
 
-pub const ROWS: [Spec; 6] = [
-    Spec { name: "mixed_single", work: Work::Checks, batch: 1, callers: 32 },
-    Spec { name: "mixed_small_batch", work: Work::Checks, batch: 20, callers: 16 },
-    Spec { name: "mixed_batch", work: Work::Checks, batch: 256, callers: 8 },
-    Spec { name: "mixed_pairs_single", work: Work::Pairs, batch: 1, callers: 32 },
-    Spec { name: "mixed_pairs_small_batch", work: Work::Pairs, batch: 20, callers: 16 },
-    Spec { name: "mixed_pairs_batch", work: Work::Pairs, batch: 256, callers: 8 },
+pub const ROWS: [RowSpec; 6] = [
+    RowSpec { name: "mixed_single", work: Work::Checks, batch: 1, callers: 32 },
+    RowSpec { name: "mixed_small_batch", work: Work::Checks, batch: 20, callers: 16 },
+    RowSpec { name: "mixed_batch", work: Work::Checks, batch: 256, callers: 8 },
+    RowSpec { name: "mixed_pairs_single", work: Work::Pairs, batch: 1, callers: 32 },
+    RowSpec { name: "mixed_pairs_small_batch", work: Work::Pairs, batch: 20, callers: 16 },
+    RowSpec { name: "mixed_pairs_batch", work: Work::Pairs, batch: 256, callers: 8 },
 ];
 
 fn topic_name(number: usize) -> String {
@@ -77,7 +77,14 @@ pub async fn create_topics(servers: &Servers, mix: Mix) -> anyhow::Result<()> {
 }
 
 /// Measures the service and the baseline in turn, `rounds` times.
-pub async fn measure(spec: &Spec, mix: Mix, servers: &Servers, seconds: u64, rounds: u64, callers: Option<usize>) -> anyhow::Result<Row> {
+pub async fn measure(
+    spec: &RowSpec,
+    mix: Mix,
+    servers: &Servers,
+    seconds: u64,
+    rounds: u64,
+    callers: Option<usize>,
+) -> anyhow::Result<Row> {
     let (callers, seed) = (callers.unwrap_or(spec.callers), rand::random());
     let traffic = || (0..callers).map(|caller| Traffic::new(mix, spec.batch, caller, seed)).collect::<Vec<_>>();
     let (mut service_traffic, mut table_traffic) = (traffic(), traffic());

@@ -1,4 +1,4 @@
-//! A load of claims, each followed by its completion.
+//! Generates a benchmark load of "pairs": claims, each followed by its completion.
 
 use std::time::Instant;
 

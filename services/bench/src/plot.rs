@@ -1,4 +1,4 @@
-//! Draws throughput against the number of connections.
+//! Draws the chart of `dedup bench --plot`: throughput against the number of connections. A row is one benchmark of the result table.
 
 use std::ops::Range;
 
@@ -24,7 +24,7 @@ pub fn draw(rows: &[Row]) -> anyhow::Result<String> {
             .margin(12)
             .x_label_area_size(36)
             .y_label_area_size(72)
-            .build_cartesian_2d(width(&rows).log_scale(), 0.0..top)?;
+            .build_cartesian_2d(connection_range(&rows).log_scale(), 0.0..top)?;
         chart.configure_mesh().x_desc("connections").y_desc("keys per second").x_label_formatter(&|x| format!("{x:.0}")).draw()?;
         for (label, colour, rate) in
             [("dedup", BLUE, (|row| row.service_rate) as fn(&Row) -> f64), ("baseline", RED, |row| row.baseline_rate)]
@@ -43,7 +43,7 @@ pub fn draw(rows: &[Row]) -> anyhow::Result<String> {
 }
 
 /// Returns the range of the connection counts, with a margin.
-fn width(rows: &[&Row]) -> Range<f64> {
+fn connection_range(rows: &[&Row]) -> Range<f64> {
     let connections = || rows.iter().map(|row| row.connections as f64);
     connections().fold(f64::MAX, f64::min) * 0.8..connections().fold(1.0, f64::max) * 1.25
 }

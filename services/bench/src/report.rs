@@ -1,4 +1,5 @@
-//! Prints the results, and writes them as JSON.
+//! Prints the results of `dedup bench`, and writes them as JSON. There, `ours` is the service and `peer` the baseline: plain Redis or
+//! Postgres.
 
 use std::path::Path;
 

@@ -18,13 +18,13 @@ enum Baseline {
     Postgres,
     /// `pgbench` INSERT and UPDATE, each a transaction.
     PostgresPairs,
-    /// One statement per batch.
+    /// An application's own Postgres table, with one statement per batch.
     Table(Work),
 }
 
 /// A row of the result table.
 #[derive(Debug)]
-pub struct Spec {
+pub struct RowSpec {
     /// The name in the output and in the JSON report.
     pub name: &'static str,
     load: Load,
@@ -36,44 +36,44 @@ const fn load(keys: Keys, batch: usize, connections: usize) -> Load {
     Load { keys, batch, connections }
 }
 
-pub const ROWS: [Spec; 7] = [
-    Spec {
+pub const ROWS: [RowSpec; 7] = [
+    RowSpec {
         name: "duplicates_single",
         load: load(Keys::Known, 1, 64),
         baseline: Baseline::Redis,
         baseline_description: "redis-benchmark SET NX EX, no pipelining",
     },
-    Spec {
+    RowSpec {
         name: "duplicates_batch",
         load: load(Keys::Known, 256, 8),
         baseline: Baseline::Redis,
         baseline_description: "redis-benchmark -P 256 SET NX EX",
     },
-    Spec {
+    RowSpec {
         name: "first_single",
         load: load(Keys::New, 1, 64),
         baseline: Baseline::Postgres,
         baseline_description: "pgbench INSERT … ON CONFLICT DO NOTHING, fsync on",
     },
-    Spec {
+    RowSpec {
         name: "first_batch",
         load: load(Keys::New, 256, 16),
         baseline: Baseline::Table(Work::Insert),
         baseline_description: "256-row INSERT … ON CONFLICT DO NOTHING RETURNING of random text keys, fsync on",
     },
-    Spec {
+    RowSpec {
         name: "pairs_single",
         load: load(Keys::Pairs, 1, 64),
         baseline: Baseline::PostgresPairs,
         baseline_description: "pgbench INSERT and UPDATE of a text key in two transactions, fsync on",
     },
-    Spec {
+    RowSpec {
         name: "pairs_batch",
         load: load(Keys::Pairs, 256, 16),
         baseline: Baseline::Table(Work::Pairs),
         baseline_description: "256-row INSERT and UPDATE of random text keys in two transactions, fsync on",
     },
-    Spec {
+    RowSpec {
         name: "events_batch",
         load: load(Keys::Events, 256, 16),
         baseline: Baseline::Table(Work::Events(events::ENTITIES)),
@@ -82,7 +82,7 @@ pub const ROWS: [Spec; 7] = [
 ];
 
 /// Measures the service and the baseline in turn, `rounds` times. `connections` overrides the row's default for both.
-pub async fn measure(spec: &Spec, servers: &Servers, seconds: u64, rounds: u64, connections: Option<usize>) -> anyhow::Result<Row> {
+pub async fn measure(spec: &RowSpec, servers: &Servers, seconds: u64, rounds: u64, connections: Option<usize>) -> anyhow::Result<Row> {
     let clients = connections.unwrap_or(spec.load.connections);
     let load = Load { connections: clients, ..spec.load };
     load::prepare_known(servers.port(), servers.topic).await?;
@@ -167,6 +167,7 @@ fn median_time(mut times: Vec<Time>) -> Time {
     times[(times.len() - 1) / 2]
 }
 
+/// Returns a number that makes the new keys of a run differ from those of other runs.
 fn salt() -> u64 {
     rand::random()
 }

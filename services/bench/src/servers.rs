@@ -10,7 +10,7 @@ use tokio::process::Command;
 
 use crate::table;
 
-/// The contents of the stores before a benchmark, which is a row of the result table, is measured.
+/// The contents of the stores when a benchmark starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
     /// No keys.
@@ -20,7 +20,7 @@ pub enum State {
 }
 
 impl State {
-    /// Returns the name of a row in this state.
+    /// Returns the name under which the result table lists a benchmark that ran in this state.
     pub fn row_name(self, name: &str) -> String {
         if self == Self::Steady { format!("{name}_steady") } else { name.to_owned() }
     }

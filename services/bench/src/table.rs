@@ -1,4 +1,5 @@
-//! The baseline for batches: an application that sends each batch to its own table, named `peer*`, in one statement.
+//! The baseline for batches: an application that sends each batch to its own Postgres table in one statement, without the service.
+//! The tables are `peer` for checks, `peer_pairs` for claims with their completions, and `peer_entities` for state machine events.
 
 use std::time::{Duration, Instant};
 
@@ -72,12 +73,12 @@ pub async fn run(dsn: &str, work: Work, load: Load, seconds: u64) -> anyhow::Res
 async fn session(client: &Client, number: u64, work: Work, load: Load, until: Instant) -> anyhow::Result<usize> {
     // A plan that is made for a nearly empty table must still use its index.
     client.batch_execute("SET enable_seqscan = off").await?;
-    let texts: &[&str] = match work {
+    let queries: &[&str] = match work {
         Work::Insert => &[INSERT],
         Work::Pairs => &[CLAIM, COMPLETE],
         Work::Events(_) => &[APPLY_EVENTS],
     };
-    let statements = try_join_all(texts.iter().map(|text| client.prepare(text))).await?;
+    let statements = try_join_all(queries.iter().map(|sql| client.prepare(sql))).await?;
     let mut done = 0;
     while Instant::now() < until {
         let keys: Vec<String> = (0..load.batch).map(|_| scattered_key(rand::random())).collect();

@@ -1,7 +1,7 @@
 //! Prepares a home for benchmarks with many keys: inserts rows in bulk, rotates segments and imports archives.
 //!
 //! Recent ("warm") keys are rows in segments, the partitions of `dedup.claims`. Only the open segment takes new keys. Older keys are in
-//! archives. Sealed segments and archives each have a Bloom filter, which the instances load.
+//! archives. Sealed segments and archives each have a Bloom filter, which the instances load. A rotation seals the open segment.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -36,6 +36,7 @@ pub async fn create_topic(url: &str) -> anyhow::Result<()> {
 
 /// Inserts `rows` rows into a segment, as checks would store them. Their digests derive from consecutive numbers, starting at `first`.
 /// They expire in 300 days. 275 is the bit field `meta`: done, written by a check, attempt 1 (see `functions/base/record.sql`).
+/// `dedup.t_in` encodes a time relative to `origin_ms`, the start of the segment.
 pub async fn fill_rows(owner: &Postgres, segment: i32, first: u64, rows: u64) -> anyhow::Result<()> {
     for from in (first..first + rows).step_by(ROWS_PER_INSERT as usize) {
         let to = (from + ROWS_PER_INSERT).min(first + rows) - 1;

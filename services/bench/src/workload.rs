@@ -1,4 +1,4 @@
-//! The shape of a load and the keys that it sends.
+//! Describes a benchmark load (kind of keys, batch size and connections), and generates its keys.
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 
@@ -33,7 +33,7 @@ pub struct Load {
     pub connections: usize,
 }
 
-/// Appends the JSON item for key number `n` of connection `caller`.
+/// Appends the JSON item for key number `n` of connection `caller`. `home` is the region prefix, and `salt` sets runs apart.
 pub fn key(body: &mut Vec<u8>, home: &str, salt: u64, caller: u64, n: u64) {
     use std::io::Write;
     write!(body, "{{\"key\":\"{home}:order-{salt:x}-{caller}-{n}\"}}").expect("writing to a Vec cannot fail");

@@ -24,11 +24,11 @@ mod table;
 
 use std::io;
 
-pub use self::bad::Bad;
+pub use self::bad::LineError;
 pub use self::decode::{Stream, decode};
 use self::entry::Entry;
 use self::fields::Fields;
-use self::header::Start;
+use self::header::FirstRow;
 use self::lines::{LineEnds, LineReader};
 use self::options::Escape;
 pub use self::options::FormatArgs;
@@ -51,18 +51,19 @@ pub struct ExtraColumns {
 
 /// The kind of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Content {
+pub enum RecordKind {
     /// It has a key, which is in [`Reader::entry`].
     Entry,
     /// A table's header, with the lines before it.
     Header,
     /// A line without data in a table or in JSON Lines. In plain lines, a blank line is an entry.
     Blank,
-    Bad(Bad),
+    /// It has no usable key.
+    Bad(LineError),
 }
 
 /// The input's format. A table is `TableStart` until its delimiter and columns are known.
-enum Layout {
+enum InputFormat {
     Lines(PlainLines),
     Json { key: Pointer, group: Option<Pointer>, time: Option<Pointer> },
     TableStart(Box<FormatArgs>, ExtraColumns),
@@ -72,11 +73,12 @@ enum Layout {
 /// The records of an input.
 pub struct Reader {
     lines: LineReader,
-    layout: Layout,
+    input_format: InputFormat,
     /// The current record as written, with its line ends.
     pub text: Vec<u8>,
     /// The number of its first line, from 1.
     pub line: u64,
+    /// Its key, group and time.
     pub entry: Entry,
 }
 
@@ -84,21 +86,21 @@ impl Reader {
     /// Reads `source`, which [`decode()`] has turned into UTF-8. `bytes_max` limits the size of a record.
     pub fn new(source: Stream, format: &FormatArgs, extra: &ExtraColumns, bytes_max: usize) -> Self {
         let field = |name: &String| Pointer::parse(name).unwrap_or_else(|_| Pointer::field(name));
-        let (layout, ends) = match &format.key {
+        let (input_format, ends) = match &format.key {
             Some(key) => (
-                Layout::Json { key: key.clone(), group: extra.group.as_ref().map(field), time: extra.time.as_ref().map(field) },
+                InputFormat::Json { key: key.clone(), group: extra.group.as_ref().map(field), time: extra.time.as_ref().map(field) },
                 LineEnds::Detect,
             ),
-            None if format.key_column.is_empty() => (Layout::Lines(PlainLines::new(format.escape)), LineEnds::Detect),
+            None if format.key_column.is_empty() => (InputFormat::Lines(PlainLines::new(format.escape)), LineEnds::Detect),
             None => {
                 // MySQL does not escape a CR in a value.
                 let ends = if format.escape == Some(Escape::Backslash) { LineEnds::Lf } else { LineEnds::AsFirstLine };
-                (Layout::TableStart(Box::new(format.clone()), extra.clone()), ends)
+                (InputFormat::TableStart(Box::new(format.clone()), extra.clone()), ends)
             }
         };
         let mut lines = LineReader::new(source, ends, bytes_max);
         lines.allows_nul = format.verbatim;
-        let reader = Self { lines, layout, text: Vec::new(), line: 0, entry: Entry::new(format) };
+        let reader = Self { lines, input_format, text: Vec::new(), line: 0, entry: Entry::new(format) };
         if format.selects_field() { reader.strict() } else { reader }
     }
 
@@ -119,36 +121,36 @@ impl Reader {
     }
 
     /// Moves to the next record. An error of kind `InvalidData` explains why the rest of the input cannot be read.
-    pub fn advance(&mut self) -> io::Result<Option<Content>> {
+    pub fn advance(&mut self) -> io::Result<Option<RecordKind>> {
         self.line = self.lines.lines + 1;
         self.text.clear();
         self.entry.key.clear();
         self.entry.group.clear();
         self.entry.time.clear();
         self.entry.padding.value = None;
-        let content = match &mut self.layout {
-            Layout::TableStart(format, extra) => match header::read_start(&mut self.lines, &mut self.text, format, extra)? {
-                Start::Empty => return Ok(None),
-                Start::Header(table) => {
-                    self.layout = Layout::Table(Box::new(table));
-                    Ok(Content::Header)
+        let content = match &mut self.input_format {
+            InputFormat::TableStart(format, extra) => match header::read_start(&mut self.lines, &mut self.text, format, extra)? {
+                FirstRow::Empty => return Ok(None),
+                FirstRow::Header(table) => {
+                    self.input_format = InputFormat::Table(Box::new(table));
+                    Ok(RecordKind::Header)
                 }
-                Start::Row(mut table) => {
+                FirstRow::Data(mut table) => {
                     let content = table.read(&self.text, self.line, &mut self.entry);
-                    self.layout = Layout::Table(Box::new(table));
+                    self.input_format = InputFormat::Table(Box::new(table));
                     content
                 }
             },
-            Layout::Table(table) => match read_row(&mut self.lines, &mut self.text, std::slice::from_mut(&mut table.fields))? {
+            InputFormat::Table(table) => match read_row(&mut self.lines, &mut self.text, std::slice::from_mut(&mut table.fields))? {
                 None => return Ok(None),
-                Some(Row { is_blank: true }) => Ok(Content::Blank),
+                Some(Row { is_blank: true }) => Ok(RecordKind::Blank),
                 Some(_) => table.read(&self.text, self.line, &mut self.entry),
             },
-            Layout::Json { key, group, time } => {
+            InputFormat::Json { key, group, time } => {
                 let Some(length) = self.lines.append_to(&mut self.text)? else { return Ok(None) };
                 read_json(without_bom(&self.text[..length]), key, group.as_ref(), time.as_ref(), &mut self.entry)
             }
-            Layout::Lines(plain) => {
+            InputFormat::Lines(plain) => {
                 let Some(length) = self.lines.append_to(&mut self.text)? else { return Ok(None) };
                 let line = &self.text[..length];
                 plain.read(
@@ -159,13 +161,17 @@ impl Reader {
             }
         };
         let content = if self.entry.checks.is_verbatim { content } else { joined::check_encoding(&self.text).and(content) };
-        let padded =
-            self.entry.padding.value.as_ref().filter(|_| !self.entry.checks.is_verbatim && !matches!(self.layout, Layout::Lines(_)));
+        let padded = self
+            .entry
+            .padding
+            .value
+            .as_ref()
+            .filter(|_| !self.entry.checks.is_verbatim && !matches!(self.input_format, InputFormat::Lines(_)));
         let content = content.and_then(|content| padded.map_or(Ok(content), |value| Err(padding_error(value))));
         match (content, self.check_suspicious()?) {
-            (Err(bad @ Bad::SecondHeader { line }), _) => Err(invalid(format!("line {line}: {bad}"))),
-            (Err(Bad::Unreadable(cause)), _) => Err(invalid(format!("line {}: {cause}", self.line))),
-            (_, Some(bad)) | (Err(bad), None) => Ok(Some(Content::Bad(bad))),
+            (Err(bad @ LineError::SecondHeader { line }), _) => Err(invalid(format!("line {line}: {bad}"))),
+            (Err(LineError::Unreadable(cause)), _) => Err(invalid(format!("line {}: {cause}", self.line))),
+            (_, Some(bad)) | (Err(bad), None) => Ok(Some(RecordKind::Bad(bad))),
             (Ok(content), None) => Ok(Some(content)),
         }
     }
@@ -176,14 +182,14 @@ impl Reader {
         self.check_suspicious()?.map_or(Ok(()), |bad| Err(bad.into()))
     }
 
-    fn check_suspicious(&mut self) -> io::Result<Option<Bad>> {
+    fn check_suspicious(&mut self) -> io::Result<Option<LineError>> {
         self.entry.checks.suspicious.evaluate(self.line, &mut self.lines)
     }
 
     /// Fails if the input as a whole suggests that keys were misread. Otherwise returns the remaining warnings.
     pub fn finish(&self) -> io::Result<Vec<String>> {
         if !self.entry.checks.is_verbatim {
-            let of_lines = if let Layout::Lines(plain) = &self.layout { plain.warnings() } else { Default::default() };
+            let of_lines = if let InputFormat::Lines(plain) = &self.input_format { plain.warnings() } else { Default::default() };
             if let Some(cause) =
                 of_lines.into_iter().chain([self.entry.padding.warning(), self.entry.checks.rounding.warning()]).flatten().next()
             {
@@ -196,12 +202,12 @@ impl Reader {
     /// Returns the warnings about the records so far. With `allows_indentation`, white space around plain lines causes a warning only if
     /// every line has it.
     pub fn warnings(&self, allows_indentation: bool) -> Vec<String> {
-        let (of_layout, is_indented) = match &self.layout {
-            Layout::Lines(plain) => (plain.warnings(), allows_indentation && plain.has_unpadded_line()),
-            Layout::Table(table) => ([table.warning(), None], false),
+        let (of_format, is_indented) = match &self.input_format {
+            InputFormat::Lines(plain) => (plain.warnings(), allows_indentation && plain.has_unpadded_line()),
+            InputFormat::Table(table) => ([table.warning(), None], false),
             _ => Default::default(),
         };
-        of_layout
+        of_format
             .into_iter()
             .chain([self.entry.padding.warning().filter(|_| !is_indented), self.entry.checks.rounding.warning()])
             .flatten()
@@ -210,17 +216,25 @@ impl Reader {
     }
 }
 
-fn read_json(line: &[u8], key: &Pointer, group: Option<&Pointer>, time: Option<&Pointer>, entry: &mut Entry) -> Result<Content, Bad> {
+/// Reads the key, group and time of one JSON line into `entry`.
+fn read_json(
+    line: &[u8],
+    key: &Pointer,
+    group: Option<&Pointer>,
+    time: Option<&Pointer>,
+    entry: &mut Entry,
+) -> Result<RecordKind, LineError> {
     if line.trim_ascii().is_empty() {
-        return Ok(Content::Blank);
+        return Ok(RecordKind::Blank);
     }
-    let text =
-        key.text_in(line).map_err(|bad| if line.starts_with(b"[") { Bad::row(format!("{bad}; {JSON_ARRAY_ADVICE}")) } else { bad })?;
+    let text = key
+        .text_in(line)
+        .map_err(|bad| if line.starts_with(b"[") { LineError::row(format!("{bad}; {JSON_ARRAY_ADVICE}")) } else { bad })?;
     entry.checks.check(text.as_bytes())?;
     entry.key.extend_from_slice(entry.padding.apply(&text).as_bytes());
     let other = |pointer: &Pointer, option: &str| match pointer.raw_in(line)? {
         Some("null") => Ok(String::new()),
-        _ => pointer.text_in(line).map(String::from).map_err(|_| Bad::row(format!("there is no string or number at {option}"))),
+        _ => pointer.text_in(line).map(String::from).map_err(|_| LineError::row(format!("there is no string or number at {option}"))),
     };
     if let Some(group) = group {
         entry.group.push_str(entry.padding.apply(&other(group, "--group-column")?));
@@ -228,11 +242,11 @@ fn read_json(line: &[u8], key: &Pointer, group: Option<&Pointer>, time: Option<&
     if let Some(time) = time {
         entry.time = other(time, "--time-column")?;
     }
-    Ok(Content::Entry)
+    Ok(RecordKind::Entry)
 }
 
-fn padding_error(value: &str) -> Bad {
-    Bad::ambiguous(format!(
+fn padding_error(value: &str) -> LineError {
+    LineError::ambiguous(format!(
         "{} begins or ends with white space; pass --trim to remove it, or --verbatim to keep it",
         quoted(value.as_bytes())
     ))
@@ -242,12 +256,12 @@ struct Row {
     is_blank: bool,
 }
 
-/// Appends the lines of one table row to `text`, until each of `readings` (one per candidate delimiter) has a complete row.
-fn read_row(lines: &mut LineReader, text: &mut Vec<u8>, readings: &mut [Fields]) -> io::Result<Option<Row>> {
+/// Appends the lines of one table row to `text`, until each of `candidates` (one parser per possible delimiter) has a complete row.
+fn read_row(lines: &mut LineReader, text: &mut Vec<u8>, candidates: &mut [Fields]) -> io::Result<Option<Row>> {
     let (first_line, row_start) = (lines.lines + 1, text.len());
-    readings.iter_mut().for_each(Fields::clear);
-    // One bit for each reading that needs another line.
-    let mut open: u8 = (1 << readings.len()) - 1;
+    candidates.iter_mut().for_each(Fields::clear);
+    // One bit for each candidate that needs another line.
+    let mut open: u8 = (1 << candidates.len()) - 1;
     while open != 0 {
         let start = text.len();
         let length = lines.append_to(text)?;
@@ -261,7 +275,7 @@ fn read_row(lines: &mut LineReader, text: &mut Vec<u8>, readings: &mut [Fields])
         if start == row_start && line.is_empty() {
             return Ok(Some(Row { is_blank: true }));
         }
-        for (index, fields) in readings.iter_mut().enumerate() {
+        for (index, fields) in candidates.iter_mut().enumerate() {
             if open & (1 << index) != 0 && fields.push_line(line) {
                 open &= !(1 << index);
             }

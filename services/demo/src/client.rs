@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dedup_client::{
-    Answer as Wire, Batch, BatchItem, Certainty, CheckRequest, ClaimRequest, Client, Entity, Error, Event, EventAnswer, Outcome, Problem,
-    StoredResult,
+    Answer as WireResponse, Batch, BatchItem, Certainty, CheckRequest, ClaimRequest, Client, Entity, Error, Event, EventAnswer, Outcome,
+    Problem, StoredResult,
 };
 
 use crate::topics::Topic;
@@ -27,7 +27,7 @@ pub struct Grant {
     pub claim_token: Option<String>,
 }
 
-/// The verdicts that the demo's topics can return. `replayed` marks a grant that is repeated for a retry with the same request id.
+/// The verdicts that the demo's topics can return. `replayed` marks a `first` that is repeated for a retry with the same request id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     First { replayed: bool, grant: Grant },
@@ -40,7 +40,7 @@ pub enum Verdict {
 pub struct Response {
     pub verdict: Verdict,
     pub tier: Option<Tier>,
-    /// Whether a fallback home decided instead of the key's home.
+    /// Whether another region's home decided in place of the key's own, so that the verdict may be wrong.
     pub provisional: bool,
 }
 
@@ -143,7 +143,7 @@ fn item(item: &BatchItem) -> Result<Response, Undecided> {
     from_wire(item.as_result()?)
 }
 
-fn from_wire(wire: &Wire) -> Result<Response, Undecided> {
+fn from_wire(wire: &WireResponse) -> Result<Response, Undecided> {
     use dedup_client::{Tier as WireTier, Verdict as WireVerdict};
     let verdict = match &wire.verdict {
         WireVerdict::First => Verdict::First { replayed: wire.replayed, grant: grant(wire) },
@@ -161,8 +161,8 @@ fn from_wire(wire: &Wire) -> Result<Response, Undecided> {
     Ok(Response { verdict, tier, provisional: wire.certainty == Some(Certainty::Provisional) })
 }
 
-/// A check has only one attempt, so its response may omit the number.
-fn grant(wire: &Wire) -> Grant {
+/// Reads the details of a `first` verdict. A check has only one attempt, so its response may omit the number.
+fn grant(wire: &WireResponse) -> Grant {
     Grant {
         attempt: wire.attempt.and_then(|n| u32::try_from(n).ok()).unwrap_or(1),
         fence: wire.fence.clone(),

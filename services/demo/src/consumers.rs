@@ -1,4 +1,6 @@
 //! Simulated at-least-once consumers. Each public function handles one message or batch, including its crashes and redeliveries.
+//!
+//! `World` is the state that they share. Its `oracle` records every verdict, to verify the guarantees at the end. A region is an index.
 
 use std::time::Duration;
 
@@ -135,12 +137,12 @@ async fn check(world: &World, region: usize, key: &str) {
 
 async fn check_batch(world: &World, region: usize, keys: &[String]) {
     let at = (region, Topic::Clicks);
-    let mut open: Vec<(String, String)> = keys.iter().map(|key| (key.clone(), new_request_id())).collect();
-    world.maybe_lose_reply(world.instance(region).check_batch(Topic::Clicks, &open)).await;
+    let mut pending: Vec<(String, String)> = keys.iter().map(|key| (key.clone(), new_request_id())).collect();
+    world.maybe_lose_reply(world.instance(region).check_batch(Topic::Clicks, &pending)).await;
     let mut rounds_left = 10;
-    while !open.is_empty() && rounds_left > 0 {
+    while !pending.is_empty() && rounds_left > 0 {
         rounds_left -= 1;
-        let call = || world.instance(region).check_batch(Topic::Clicks, &open);
+        let call = || world.instance(region).check_batch(Topic::Clicks, &pending);
         let Some((responses, latency)) = world.retry(at, call).await else {
             break;
         };
@@ -148,23 +150,23 @@ async fn check_batch(world: &World, region: usize, keys: &[String]) {
         world.stats.record_verdicts(region, Topic::Clicks, latency, decided);
         // Retry only the undecided items, each with its original request id.
         let mut pause = Duration::ZERO;
-        let mut still_open = Vec::new();
-        for ((key, request_id), response) in open.into_iter().zip(responses) {
+        let mut still_pending = Vec::new();
+        for ((key, request_id), response) in pending.into_iter().zip(responses) {
             match response {
                 Ok(response) => world.oracle.record_verdict(&key, &request_id, &response.verdict, response.provisional),
                 Err(undecided) => {
                     world.record_error(at, undecided.why);
                     pause = pause.max(undecided.retry_after.unwrap_or_default());
-                    still_open.push((key, request_id));
+                    still_pending.push((key, request_id));
                 }
             }
         }
-        open = still_open;
-        if !open.is_empty() {
+        pending = still_pending;
+        if !pending.is_empty() {
             tokio::time::sleep(pause).await;
         }
     }
-    open.iter().for_each(|(key, _)| world.oracle.record_abandoned(key));
+    pending.iter().for_each(|(key, _)| world.oracle.record_abandoned(key));
 }
 
 fn click(world: &World, region: usize) -> String {

@@ -20,9 +20,9 @@ pub const STORM_REDELIVERIES: usize = 8;
 const OUTAGE_DURATION: Duration = Duration::from_secs(12);
 
 /// Blocks all connections through the TCP proxy in front of a home's Postgres, until this guard is dropped.
-struct Cut<'a>(&'a Proxy);
+struct OutageGuard<'a>(&'a Proxy);
 
-impl<'a> Cut<'a> {
+impl<'a> OutageGuard<'a> {
     fn new(proxy: &'a Proxy) -> Self {
         proxy.set_mode(Mode::Refuse);
         proxy.cut();
@@ -30,7 +30,7 @@ impl<'a> Cut<'a> {
     }
 }
 
-impl Drop for Cut<'_> {
+impl Drop for OutageGuard<'_> {
     fn drop(&mut self) {
         self.0.set_mode(Mode::Pass);
     }
@@ -59,9 +59,9 @@ async fn outage(testbed: &Testbed) {
         "Incident: home {home} is unreachable for {} s. Other regions decide its {topic}; its other topics wait.",
         OUTAGE_DURATION.as_secs()
     ));
-    let cut = Cut::new(proxy);
+    let guard = OutageGuard::new(proxy);
     tokio::time::sleep(OUTAGE_DURATION).await;
-    drop(cut);
+    drop(guard);
     let url = testbed.regions()[REGION].instances[0].url();
     say(&format!("Incident: {home} is reachable again and catching up. Keys accepted in two regions: {url}/v1/conflicts?topic={topic}"));
 }

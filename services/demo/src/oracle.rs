@@ -8,9 +8,9 @@ use crate::client::{Grant, Verdict};
 
 /// The history of one key.
 #[derive(Debug, Default)]
-struct Record {
+struct KeyHistory {
     /// The grant of each attempt.
-    grants: BTreeMap<u32, Granted>,
+    grants: BTreeMap<u32, SeenGrant>,
     /// A request got `duplicate` or `in_progress`.
     rejected: bool,
     /// A request was abandoned without a response, so the key may have a grant that no consumer saw.
@@ -22,7 +22,7 @@ struct Record {
 }
 
 #[derive(Debug)]
-struct Granted {
+struct SeenGrant {
     request_id: String,
     fence: Option<String>,
 }
@@ -31,7 +31,7 @@ struct Granted {
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Findings {
     pub keys: u64,
-    /// Granted attempts, each counted once.
+    /// SeenGrant attempts, each counted once.
     pub firsts: u64,
     /// Attempts granted after an earlier owner had crashed or given up.
     pub takeovers: u64,
@@ -67,7 +67,7 @@ pub struct Oracle {
 
 #[derive(Debug, Default)]
 struct State {
-    records: HashMap<String, Record>,
+    records: HashMap<String, KeyHistory>,
     order: VecDeque<String>,
     findings: Findings,
 }
@@ -109,7 +109,7 @@ impl Oracle {
         state.findings.clone()
     }
 
-    fn with(&self, key: &str, change: impl FnOnce(&mut Record, &mut Findings)) {
+    fn with(&self, key: &str, change: impl FnOnce(&mut KeyHistory, &mut Findings)) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let State { records, order, findings } = &mut *state;
         if !records.contains_key(key) {
@@ -138,7 +138,7 @@ impl State {
     }
 }
 
-impl Record {
+impl KeyHistory {
     fn granted(&mut self, request_id: &str, grant: &Grant, findings: &mut Findings) {
         if let Some(known) = self.grants.get(&grant.attempt) {
             let twice = u64::from(known.request_id != request_id || known.fence != grant.fence);
@@ -150,7 +150,7 @@ impl Record {
         let after = self.grants.range(grant.attempt..).next();
         let increases = before.is_none_or(|(_, b)| b.fence < grant.fence) && after.is_none_or(|(_, a)| grant.fence < a.fence);
         findings.unordered_fences += u64::from(!increases);
-        let granted = Granted { request_id: request_id.to_owned(), fence: grant.fence.clone() };
+        let granted = SeenGrant { request_id: request_id.to_owned(), fence: grant.fence.clone() };
         self.grants.insert(grant.attempt, granted);
     }
 }

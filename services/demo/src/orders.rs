@@ -25,6 +25,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Order {
     name: String,
+    /// Selects the state machine: the one that applies events by arrival, or the one that applies them by event time.
     event_order: EventOrder,
     region: usize,
     began_ms: u64,
@@ -65,6 +66,7 @@ async fn produce(world: &World, order: &Order, event: &str, offset_ms: u64) -> O
         let (response, latency) = world.retry((region, Topic::Orders), request).await?;
         world.stats.event(region, latency, &response);
         let refund_due = match order.event_order {
+            // `compensate` names the action that undoes an earlier step, such as a payment for a cancelled order.
             EventOrder::Arrival => response.compensate.as_deref() == Some("refund") || response.to.as_deref() == Some("refunded"),
             // A later event can change this one's effect, so read the whole entity. The last producer sees all events.
             EventOrder::EventTime => is_refund_due(&fetch_entity(world, order).await?),

@@ -18,7 +18,7 @@ impl ReadyFile {
     pub fn write(path: &Path, testbed: &Testbed, prometheus: Option<&str>) -> anyhow::Result<Self> {
         // Another demo may have started since the first check.
         check(path)?;
-        let all = Contents { regions: testbed.regions().iter().map(region).collect(), prometheus, demo: Demo::this() };
+        let all = Contents { regions: testbed.regions().iter().map(region).collect(), prometheus, demo: DemoProcess::this() };
         let text = format!("{}\n", serde_json::to_string_pretty(&all)?);
         write_private(path, &text).with_context(|| format!("cannot write {}", path.display()))?;
         // Even if this process is killed, the file must not outlive the regions that it describes.
@@ -38,17 +38,17 @@ impl Drop for ReadyFile {
 struct Contents<'a> {
     regions: Vec<Value>,
     prometheus: Option<&'a str>,
-    demo: Demo,
+    demo: DemoProcess,
 }
 
 /// The process that wrote the file. Includes its start time, because process ids are reused.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Demo {
+struct DemoProcess {
     pid: u32,
     start: Option<String>,
 }
 
-impl Demo {
+impl DemoProcess {
     fn this() -> Self {
         Self::of(std::process::id())
     }
@@ -69,7 +69,7 @@ pub fn check(path: &Path) -> anyhow::Result<()> {
         && let Ok(text) = std::fs::read_to_string(path)
         && let Ok(ExistingFile { demo }) = serde_json::from_str(&text)
     {
-        let is_running = demo.start.is_some() && demo == Demo::of(demo.pid);
+        let is_running = demo.start.is_some() && demo == DemoProcess::of(demo.pid);
         anyhow::ensure!(!is_running, "{} is in use by a running demo (process {}); pass another --ready-file", path.display(), demo.pid);
     }
     Ok(())
@@ -78,10 +78,10 @@ pub fn check(path: &Path) -> anyhow::Result<()> {
 /// The part of an existing file that `check` reads.
 #[derive(Deserialize)]
 struct ExistingFile {
-    demo: Demo,
+    demo: DemoProcess,
 }
 
-/// `url` and `pids.service` are those of the first instance.
+/// Describes a region. `url` and `pids.service` are those of the first instance.
 fn region(region: &Region) -> Value {
     let first = &region.instances[0];
     let instance = |i: &dedup_testbed::Service| json!({ "name": i.name(), "url": i.url(), "pid": i.pid() });

@@ -38,7 +38,7 @@ impl Topic {
     }
 }
 
-/// How a state machine orders its events.
+/// The sequence in which a state machine applies events: as they arrive, or by the time at which they occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventOrder {
     Arrival,

@@ -1,4 +1,4 @@
-//! A child's log file, which is also its lock.
+//! The log file of a child process, which is also its lock.
 //!
 //! The child and its descendants inherit the locked descriptor as their output. The kernel therefore
 //! releases the lock exactly when the last of them exits, without relying on process ids.
@@ -28,7 +28,7 @@ impl Log {
         let deadline = Instant::now() + EXIT_TIMEOUT;
         loop {
             match self.open_locked() {
-                // Explicit, because a child that is being spawned briefly shares our descriptors.
+                // Unlock explicitly: closing is not enough, because a child that is being spawned briefly shares our descriptors.
                 Ok(file) => return file.unlock().map_err(Error::io("unlock", &self.0)),
                 Err(Error::StillRunning { .. }) if Instant::now() < deadline => tokio::time::sleep(POLL).await,
                 Err(error) => return Err(error),

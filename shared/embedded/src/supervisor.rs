@@ -1,4 +1,4 @@
-//! Keeps a group of children running, and stops them together.
+//! Keeps a group of child processes running, and stops them together.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};

@@ -43,7 +43,7 @@ pub fn create_private_dir(path: &Path, owner: Option<User>) -> Result<(), Error>
 /// Replaces a file with one of mode 0600. `None` keeps this process's user as its owner.
 pub fn write_private_file(path: &Path, text: &str, owner: Option<User>) -> Result<(), Error> {
     let write = || -> io::Result<()> {
-        // A new file, so that root never follows a link in a directory of the server's user.
+        // Create a new file, so that root never follows a link in a directory of the server's user.
         std::fs::remove_file(path).ok();
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
         file.write_all(text.as_bytes())?;

@@ -1,4 +1,5 @@
-//! Sends a caller's traffic to the service or to the baseline's table, and verifies every response.
+//! Sends the traffic of the `mixed_*` benchmarks to the service or to the baseline, a plain Postgres table, and verifies every response.
+//! `Work::Pairs` means claims, each followed by its completion.
 
 use std::io::Write;
 

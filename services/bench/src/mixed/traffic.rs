@@ -1,4 +1,5 @@
-//! The requests of one caller. The service and the baseline get the same topics, keys and duplicates.
+//! Generates the requests of one caller in the `mixed_*` benchmarks.
+//! The service and the baseline, a plain Postgres table, get the same topics, keys and duplicates.
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};

@@ -1,4 +1,4 @@
-//! Adds options to the commands that messages suggest, so that they work as printed.
+//! Adds options such as `--config` to the `dedup` commands that error messages suggest, so that they work as printed.
 
 use std::ffi::OsStr;
 

@@ -21,8 +21,8 @@ pub struct Applied {
 impl Applied {
     /// `action` is `created`, `updated` or `unchanged`. `homes` pairs each home's name with `applied` or `pending`.
     pub fn new(name: &str, action: &str, version: u64, homes: &[(String, String)]) -> Self {
-        let texts: Vec<String> = homes.iter().map(|(home, state)| format!("{home} {state}")).collect();
-        let line = format!("{name}: {action}, version {version} ({})", texts.join(", "));
+        let states: Vec<String> = homes.iter().map(|(home, state)| format!("{home} {state}")).collect();
+        let line = format!("{name}: {action}, version {version} ({})", states.join(", "));
         Self { line, everywhere: homes.iter().all(|(_, state)| state == "applied"), changes: Vec::new() }
     }
 
@@ -47,7 +47,7 @@ impl Applied {
     }
 }
 
-/// Returns a line for each changed setting, and one for any unfinished claims that the change has freed to run again.
+/// Returns a line for each changed setting, and one that counts the unfinished claims whose work the change lets run again.
 fn changes(put: &PutTopic) -> Vec<String> {
     let freed = (put.unfinished.total() > 0).then(|| format!("  freed: {}", describe(put.unfinished)));
     put.changes()

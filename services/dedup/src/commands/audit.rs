@@ -52,7 +52,7 @@ fn row(entry: AuditEntry) -> [String; 8] {
     let changes =
         changes.map(|(name, change)| format!("{name}: {} -> {}", display_value(change.get("old")), display_value(change.get("new"))));
     let details: Vec<String> = Some(entry.reason).filter(|reason| !reason.is_empty()).into_iter().chain(changes).collect();
-    // An action on a whole topic or group has a record of zeros.
+    // `record` is the hash of the affected key, as a UUID. It is all zeros for an action on a whole topic or group.
     let record = Some(display_value(entry.extra.get("record"))).filter(|record| *record != uuid::Uuid::nil().to_string());
     [
         entry.at.unwrap_or_default(),

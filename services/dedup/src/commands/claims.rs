@@ -91,7 +91,7 @@ fn row(claim: OpenClaim) -> [String; 12] {
 #[derive(serde::Deserialize)]
 pub struct ListedClaim {
     pub topic: String,
-    /// For the output only. A topic may not store it.
+    /// Used only in messages. `None` if the topic stores only the hash of the key.
     pub key: Option<String>,
     pub fence: String,
     /// The key's digest, as a UUID.
@@ -99,7 +99,7 @@ pub struct ListedClaim {
 }
 
 impl ListedClaim {
-    /// Keys, owners and notes may contain spaces, so the fence and the record are found by their form.
+    /// Parses a table row. Keys, owners and notes may contain spaces, so the fence and the record are found by their format, not by column.
     pub fn parse(line: &str) -> Option<Self> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let mut pairs = words.get(9..)?.windows(2).filter(|pair| Fence::parse(pair[0]).is_ok() && Uuid::try_parse(pair[1]).is_ok());

@@ -1,4 +1,7 @@
 //! `dedup conflicts list` and `dedup conflicts acknowledge`.
+//!
+//! A conflict is a key that two homes both accepted, which can happen in a topic that chooses availability. Its `sides` are the two
+//! `first` verdicts, with the winner first.
 
 use std::process::ExitCode;
 

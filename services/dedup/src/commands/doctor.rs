@@ -67,8 +67,8 @@ async fn homes(config: &Config, list: &mut Checklist) -> anyhow::Result<()> {
     // one would make it the current primary.
     let (logins, hosts): (Vec<_>, Vec<_>) =
         join_all(ownership::logins(config, "", None)?.into_iter().map(probe_hosts)).await.into_iter().unzip();
-    // Redis and the other homes record each home's latest position in its history. A database that is behind it, as after a restore,
-    // is suspended: it rejects all requests.
+    // Redis and the other homes record how far each home's history has advanced (its position). A database that is behind that, as after
+    // a restore, is suspended: it rejects all requests. `Survey` holds the state of all homes, and its `map` has these positions.
     let redis_positions = positions_in_redis(&logins, config.redis.as_ref().map(dedup_region::hot_settings).as_ref()).await;
     let (mut survey, table) = (Survey::read(&logins).await, config.home_table());
     survey.map.merge(&redis_positions);

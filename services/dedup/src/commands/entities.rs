@@ -1,4 +1,4 @@
-//! `dedup entities`: inspects state machine entities.
+//! `dedup entities`: shows the state and latest events of an entity, which is one object that a state machine tracks, such as an order.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,6 @@
 //! `dedup export`: writes a home's stored state in the format that `dedup import` reads.
+//!
+//! A record is the stored state of one key. It is identified by the key's digest (hash), and may not include the key itself.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! `dedup keys forget`: removes the record of one key, or of each key in a file, so that the key is accepted as `first` again.
+//! `dedup keys forget`: removes the stored record of one key, or of each key in a file, so that the key is accepted as `first` again.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -103,7 +103,7 @@ struct Tally {
     removed: usize,
     absent: usize,
     failed: usize,
-    /// The regions that have not confirmed at least one key.
+    /// The regions that have not confirmed dropping some key from their caches, each with its status.
     pending: BTreeMap<String, String>,
     /// The instances that are out of contact, by region.
     unheard: BTreeMap<String, Vec<String>>,
@@ -136,6 +136,7 @@ async fn forget_each(client: &Client, args: &ForgetArgs, keys: &[String], dry_ru
     Ok(tally)
 }
 
+/// Returns whether the error is specific to the key, so that the remaining keys can still be tried.
 fn concerns_one_key(error: &Error) -> bool {
     let is_about_key = error.problem().is_some_and(|problem| problem.extra.get("pointer").is_some_and(|pointer| pointer == "/key"));
     is_about_key || matches!(error.code(), Some("unfinished-claims" | "record-not-found" | "key-busy" | "unknown-region"))

@@ -15,6 +15,7 @@ use super::forget::report_caches;
 /// The interval at which a job's progress is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Forgets a topic or group at once. The service raises its generation, a counter, and ignores the keys of earlier generations.
 pub async fn forget_all(client: &Client, topic: &str, request: &ForgetAll) -> anyhow::Result<ExitCode> {
     let done = client.forget_all(topic, request).await.map_err(describe_error)?;
     let scope = request.group.as_ref().map_or_else(|| format!("topic {topic}"), |group| format!("group {group} of topic {topic}"));
@@ -48,6 +49,7 @@ pub fn check_freed(unfinished: Unfinished, allowed: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Starts a job in which each home's janitor forgets the keys of a time range, and prints its progress until it ends.
 pub async fn forget_range(client: &Client, topic: &str, request: &ForgetJob) -> anyhow::Result<ExitCode> {
     let started = client.start_forget_job(topic, request).await.map_err(describe_error)?;
     print_line(format!("job {}", started.job_id));

@@ -1,4 +1,4 @@
-//! `dedup janitor`: rotates, archives and expires the segments (partitions of stored keys) of one region.
+//! `dedup janitor`: maintains the stored keys of one region: it starts new partitions, archives old ones and drops expired keys.
 
 use std::process::ExitCode;
 

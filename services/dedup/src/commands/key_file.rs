@@ -10,7 +10,7 @@ use dedup_runtime::output::note;
 use super::claims::{ListedClaim, is_list_header};
 use super::key_args::ScopeArgs;
 use crate::input::without_bom;
-use crate::reader::{Content, ExtraColumns, FormatArgs, RECORD_BYTES_MAX, Reader, decode};
+use crate::reader::{ExtraColumns, FormatArgs, RECORD_BYTES_MAX, Reader, RecordKind, decode};
 
 /// Limits memory use. The whole input is read before the first request, so that a bad line changes nothing.
 const KEYS_MAX: usize = 1_000_000;
@@ -76,9 +76,9 @@ fn read_keys(input: Vec<u8>, format: &FormatArgs, scope: &ScopeArgs) -> anyhow::
     while let Some(content) = reader.advance()? {
         let line = reader.line;
         let key = match content {
-            Content::Entry => std::str::from_utf8(&reader.entry.key).with_context(|| format!("line {line}: pass --encoding"))?,
-            Content::Header | Content::Blank => continue,
-            Content::Bad(bad) => bail!("line {line}: {bad}"),
+            RecordKind::Entry => std::str::from_utf8(&reader.entry.key).with_context(|| format!("line {line}: pass --encoding"))?,
+            RecordKind::Header | RecordKind::Blank => continue,
+            RecordKind::Bad(bad) => bail!("line {line}: {bad}"),
         };
         ensure!(key.len() <= KEY_BYTES_MAX, "line {line}: the key has {} bytes, which no stored key has", key.len());
         if !key.trim().is_empty() && seen.insert(key.to_owned()) {

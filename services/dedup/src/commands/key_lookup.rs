@@ -13,7 +13,7 @@ use super::listing::{OutputArgs, print_json};
 
 /// A common reason why a key that was used has no record.
 pub const NO_RECORD_HINT: &str = "each consumer group has its own records; if your consumer sets another group, pass --group";
-/// Another common reason: the proxy and the middlewares add a scope to the request's key.
+/// Another common reason: the HTTP proxy and middlewares combine the request's key with its caller, path or region before they store it.
 pub const HTTP_KEY_HINT: &str = "a webhook's key needs its path, so pass --path with any query; an Idempotency-Key needs its --caller; \
                                  also pass --region if the proxy or middleware has one";
 
@@ -68,14 +68,14 @@ async fn show(client: &Client, topic: &str, record: &RecordRef, args: &LookupArg
             if args.output.json {
                 print_json(&json_of(topic, found, args.show_result));
             } else {
-                explain(topic, &found, args.show_result);
+                print_lookup(topic, &found, args.show_result);
             }
             Ok(has_record)
         }
         Err(error) if args.output.json => Err(describe_error(error)),
         Err(error) => {
             // The cached entries are available without the home.
-            say_caches(error.problem().and_then(|problem| problem.extra.get("caches")));
+            print_caches(error.problem().and_then(|problem| problem.extra.get("caches")));
             Err(describe_error(error))
         }
     }
@@ -91,7 +91,7 @@ fn json_of(topic: &str, mut found: Lookup, show_result: bool) -> Lookup {
 }
 
 /// Prints the cache tiers in lookup order. `believed` means that the tier has a valid entry.
-fn say_caches(caches: Option<&Value>) {
+fn print_caches(caches: Option<&Value>) {
     for cache in caches.and_then(Value::as_array).into_iter().flatten() {
         let state = display_value(cache.get("state"));
         let meaning = match state.as_str() {
@@ -103,7 +103,7 @@ fn say_caches(caches: Option<&Value>) {
     }
 }
 
-fn explain(topic: &str, found: &Lookup, show_result: bool) {
+fn print_lookup(topic: &str, found: &Lookup, show_result: bool) {
     let get = |name: &str| found.extra.get(name);
     let home = found.home_region.as_deref().unwrap_or("-");
     print_line(format!(
@@ -112,7 +112,7 @@ fn explain(topic: &str, found: &Lookup, show_result: bool) {
         display_value(get("group")),
         display_value(get("served_by"))
     ));
-    say_caches(get("caches"));
+    print_caches(get("caches"));
     let home = get("home");
     let state = display_value(home.and_then(|home| home.get("state")));
     let at = display_value(home.and_then(|home| home.get("at")));

@@ -1,4 +1,5 @@
-//! `dedup machines`: definitions of state machines.
+//! `dedup machines`: creates, lists and shows state machines, which define the events that an entity, such as an order, accepts in each
+//! state.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! `dedup migrate`: upgrades the schema of homes, and gives new homes their identity and the deployment secret, which hashes all keys.
 //!
-//! Before it adds a home or a key prefix, it takes a survey: it reads the ownership map (which homes hold each prefix) from all homes.
+//! Before it adds a home or a key prefix, it takes a `Survey`: it reads the ownership map (which homes hold each prefix) from all homes.
 
 use std::process::ExitCode;
 
@@ -81,6 +81,7 @@ pub async fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
     if let Some(before) = survey.filter(|_| !args.dry_run) {
         let mut survey = read_survey(&args, &config, homes[0]).await?;
         survey.map.merge(&before.map);
+        // Stores the merged ownership map in every reachable home.
         survey.publish().await;
         for (name, why) in homes.iter().filter_map(|home| Some((&home.name, survey.suspension(&home.name)?.message(&home.name)))) {
             // A suspended home rejects all requests. That is expected of a new database that replaces another one and has yet to

@@ -1,4 +1,4 @@
-//! Opens a home of the configured region for an import or export.
+//! Connects directly to a home database of the configured region, for `dedup import` and `dedup export`.
 
 use anyhow::{Context, bail};
 use dedup_maintenance::doctor::home_secret;
@@ -17,18 +17,19 @@ pub async fn open(config: &config::ConfigArgs, name: Option<&str>) -> anyhow::Re
     let secret = match config::secret(&config) {
         Some(secret) => secret,
         None => {
-            let login = login(home.password.is_some() || home.password_file.is_some(), &home.password_env());
+            let login = password_source(home.password.is_some() || home.password_file.is_some(), &home.password_env());
             let why = || format!("cannot read the deployment secret from home {} as the service user ({login})", home.name);
             home_secret(&config::target(home)?).await.with_context(why)?.context("the home has no secret yet; run `dedup migrate`")?
         }
     };
     let login = match config.janitor.password_file {
-        Some(_) => login(true, "DEDUP_JANITOR_PASSWORD_FILE"),
-        None => login(config.janitor.password.is_some(), "DEDUP_JANITOR_PASSWORD"),
+        Some(_) => password_source(true, "DEDUP_JANITOR_PASSWORD_FILE"),
+        None => password_source(config.janitor.password.is_some(), "DEDUP_JANITOR_PASSWORD"),
     };
     let why = || format!("cannot connect to home {} as the janitor ({login})", home.name);
     let target = dedup_janitor::target(home, &config.janitor).with_context(why)?;
     let own = HomeLogin { name: home.name.clone(), service: target.clone(), owner: None };
+    // Fail if the region runs a restored copy (`dedup recover --as-copy`) that lacks this home, or if the home has several primaries.
     check_same_copy(std::slice::from_ref(&own), &dedup_janitor::logins(&config)?).await?;
     check_hosts(&own, note).await?;
     let connection = dedup_janitor::connect_to(&target, &config, home, |_| {}).await.with_context(why)?;
@@ -38,6 +39,6 @@ pub async fn open(config: &config::ConfigArgs, name: Option<&str>) -> anyhow::Re
 }
 
 /// Names the variable that a password comes from, for the message about a failed login.
-fn login(is_set: bool, variable: &str) -> String {
+fn password_source(is_set: bool, variable: &str) -> String {
     format!("password: {variable}{}", if is_set { "" } else { ", which is not set" })
 }

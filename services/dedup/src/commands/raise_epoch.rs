@@ -48,11 +48,14 @@ pub async fn run(args: RaiseEpochArgs) -> anyhow::Result<ExitCode> {
     if let (_, Some(Finding { severity: Severity::Fail, what, advice })) = probe_hosts(logins[0].clone()).await {
         bail!("home {}: {what}; {}. Nothing was changed", home.name, advice.unwrap_or_default());
     }
+    // Read the state of all homes, and give each of them the merged ownership map, which includes each home's latest position.
     let mut survey = Survey::read(&logins).await;
     survey.publish().await;
-    // `checkpoint` is dedup's own counter, and stays 0 until the home issues a fence or id. A home with `inherited` prefixes was
-    // upgraded from a version without that counter, so it may have keys even at 0.
+    // `checkpoint` is dedup's own counter, not Postgres's, and stays 0 until the home issues a fence or id. A home with `inherited`
+    // prefixes was upgraded from a version without that counter, so it may have keys even at 0.
     let is_empty = survey.state(&home.name).is_some_and(|state| state.inherited.is_empty() && state.next_position().checkpoint == 0);
+    // A suspended home rejects all requests. Continue only if its database is behind the home's last known state, or has replaced the
+    // known database and is not empty.
     match survey.suspension(&home.name) {
         None => {}
         Some(why @ Suspension::Replaced) if is_empty => bail!("{}. Nothing was changed", why.message(&home.name)),

@@ -1,4 +1,4 @@
-//! `dedup segments`: lists the segments (partitions of recent keys) and archives of all homes.
+//! `dedup segments`: lists the segments (Postgres partitions that hold recent keys) and the archives of older keys in all homes.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `dedup stats`: duplicate rates of all regions.
+//! `dedup stats`: prints the duplicate rates of all regions.
 
 use std::process::ExitCode;
 
@@ -41,7 +41,7 @@ pub async fn run(args: StatsArgs) -> anyhow::Result<ExitCode> {
         let mut rows = vec![["REGION", "TOPIC", column, "FIRST", "DUPLICATE", "UNDECIDED", "DUPLICATE_RATE"].map(str::to_owned)];
         for region in items(&stats["regions"]) {
             rows.push(row(region, ""));
-            // The stored counts of an unknown region may lack its latest requests.
+            // If a region's status is not `ok`, its stored counts may lack its latest requests.
             let bound = if region["status"] == "ok" { "" } else { ">=" };
             rows.extend(items(&stats[list]).filter(|series| series["region"] == region["region"]).map(|series| row(series, bound)));
         }
@@ -71,7 +71,7 @@ fn items(array: &Value) -> impl Iterator<Item = &Value> {
     array.as_array().into_iter().flatten()
 }
 
-/// `bound` precedes each count: `>=` if it is only a lower bound.
+/// Formats one table row. `bound` precedes each count: `>=` if it is only a lower bound.
 fn row(counts: &Value, bound: &str) -> [String; 7] {
     let missing = || if counts["first"].is_null() { "unknown" } else { "-" }.to_owned();
     let name = |field: &str| counts[field].as_str().unwrap_or("(all)").to_owned();

@@ -1,4 +1,4 @@
-//! `dedup token new`.
+//! `dedup token new`: generates a bearer token with which a caller authenticates to the API.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `dedup tokens issue`.
+//! `dedup tokens issue`: requests idempotency keys, which the API calls tokens, for a topic that accepts only keys issued by the service.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! The flags of `dedup topics create` and `dedup topics update`.
+//! The flags of `dedup topics create` and `dedup topics update`, and their conversion to the JSON settings of the API.
 
 use anyhow::Context;
 use dedup_client::{TopicPolicy, Window};

@@ -1,4 +1,4 @@
-//! `dedup topics create`, `update`, `apply`, `list` and `delete`.
+//! `dedup topics`: creates, updates, lists and deletes topics through the REST API. Each home stores its own versioned copy of a topic.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

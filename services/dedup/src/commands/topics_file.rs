@@ -5,7 +5,7 @@
 //! window_ms = 604800000          # milliseconds, or "forever"; required
 //! lease_ms = 30000               # default lease of a claim, ms (default: 30000, or lease_max_ms if that is less)
 //! lease_max_ms = 86400000        # longest lease a claim may request, ms (default: 86400000)
-//! keep_key = "open"              # which records store their key's text: "open" (default), "always", "never"
+//! keep_key = "open"              # when to store a key itself, besides its hash: "open" (default, open claims), "always", "never"
 //! default_region = "eu"          # prefix for keys without one (default: none, such keys are rejected)
 //! # pinned_region = "eu"         # instead of default_region: store every key there and treat keys as opaque
 //! keep_results_ms = 2592000000   # retention of results after completion, ms (default: until the key is archived or expires)

@@ -1,4 +1,4 @@
-//! Retries with exponential backoff while the service is unavailable.
+//! Retries the requests of `dedup filter` with exponential backoff while the service is unavailable.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use dedup_client::{Error, Problem};
 use tokio::time::Instant;
 
 use super::reporter::Reporter;
-use super::stop::Stop;
+use super::stop::StopReason;
 use crate::commands::connect::describe_error;
 
 /// First pause between two attempts.
@@ -37,11 +37,11 @@ impl<'a> Backoff<'a> {
     }
 
     /// Waits before the next attempt, or fails if the deadline has passed. The last attempt is made at the deadline.
-    pub async fn wait(&mut self, failure: Failure) -> Result<(), Stop> {
+    pub async fn wait(&mut self, failure: Failure) -> Result<(), StopReason> {
         let now = Instant::now();
         let deadline = *self.deadline.get_or_insert(now + self.limit);
         if now >= deadline {
-            return Err(Stop::Unavailable(failure.why));
+            return Err(StopReason::Unavailable(failure.why));
         }
         self.reporter.report_outage(&failure.why, self.limit);
         let retry_after = Duration::from_millis(failure.retry_after_ms.unwrap_or(0)).min(PAUSE_MAX);
@@ -66,12 +66,12 @@ pub fn is_retryable(problem: &Problem) -> bool {
 }
 
 /// Classifies a failed call as retryable (`Ok`), or as a reason to stop the run (`Err`).
-pub fn classify_error(error: Error) -> Result<Failure, Stop> {
+pub fn classify_error(error: Error) -> Result<Failure, StopReason> {
     let retry_after_ms = match &error {
         Error::Http(error) if !error.is_builder() => None,
         Error::Problem(problem) if is_retryable(problem) => problem.retry_after_ms,
-        Error::Problem(_) => return Err(Stop::Rejected(describe_error(error))),
-        _ => return Err(Stop::Fatal(describe_error(error))),
+        Error::Problem(_) => return Err(StopReason::Rejected(describe_error(error))),
+        _ => return Err(StopReason::Fatal(describe_error(error))),
     };
     let why = match &error {
         Error::Http(cause) => format!("{error}: {cause}"),
@@ -93,9 +93,9 @@ mod tests {
         }
         for permanent in [400, 401, 403, 404, 413, 415, 422] {
             assert!(!is_retryable(&problem(permanent)), "{permanent}");
-            assert!(matches!(classify_error(Error::Problem(Box::new(problem(permanent)))), Err(Stop::Rejected(_))));
+            assert!(matches!(classify_error(Error::Problem(Box::new(problem(permanent)))), Err(StopReason::Rejected(_))));
         }
-        assert!(matches!(classify_error(Error::Decode("a page".to_owned())), Err(Stop::Fatal(_))));
+        assert!(matches!(classify_error(Error::Decode("a page".to_owned())), Err(StopReason::Fatal(_))));
     }
 
     #[tokio::test]
@@ -108,6 +108,6 @@ mod tests {
         backoff.reset();
         while backoff.wait(failed()).await.is_ok() {}
         assert!(begun.elapsed() >= Duration::from_millis(350), "{:?}", begun.elapsed());
-        assert!(matches!(backoff.wait(failed()).await, Err(Stop::Unavailable(why)) if why == "unreachable"));
+        assert!(matches!(backoff.wait(failed()).await, Err(StopReason::Unavailable(why)) if why == "unreachable"));
     }
 }

@@ -1,6 +1,6 @@
-//! A block of consecutive input lines, which is the unit of work in the filter.
+//! A block of consecutive input lines, which is the unit of work in `dedup filter`: its keys are checked in one batch request.
 
-use crate::reader::Bad;
+use crate::reader::LineError;
 
 /// The maximum size of a block's lines, in bytes.
 const TEXT_BYTES_MAX: usize = 4 << 20;
@@ -21,7 +21,7 @@ pub enum Outcome {
     /// A line without data, which is left out.
     Blank,
     /// The line has no usable key.
-    Bad(Bad),
+    Bad(LineError),
 }
 
 /// One line of a [`Block`]. It stores lengths instead of offsets, so that blocks can be concatenated.
@@ -78,7 +78,7 @@ impl Block {
     }
 
     /// Iterates over all lines with their text.
-    pub fn texts(&self) -> impl Iterator<Item = (&Line, &[u8])> {
+    pub fn lines_with_text(&self) -> impl Iterator<Item = (&Line, &[u8])> {
         let mut rest = self.text.as_slice();
         self.lines.iter().map(move |line| {
             let (text, after) = rest.split_at(line.text_bytes);

@@ -1,4 +1,4 @@
-//! Turns any value into a key that the service accepts.
+//! Turns any input line or field of `dedup filter` into a key that the service accepts.
 
 use dedup_core::hex;
 use sha2::{Digest, Sha256};
@@ -14,6 +14,7 @@ const DIGEST_PREFIX: &str = "line-sha256-";
 /// like such a digest is hashed too, so that the two cannot collide.
 #[derive(Debug)]
 pub struct KeyRule {
+    /// `<region>:` from `--region`, or empty.
     prefix: String,
     /// The length of the prefix that the service may add to a key without a region.
     default_prefix_bytes: usize,

@@ -1,4 +1,5 @@
-//! Reads and splits the input on its own thread, so that a slow pipe does not delay responses.
+//! Splits the input of `dedup filter` into blocks of lines with their keys. It has its own thread, so that a slow pipe does not delay
+//! the handling of responses.
 
 use std::io::{self, Read};
 use std::thread;
@@ -9,7 +10,7 @@ use tokio::sync::mpsc;
 use super::block::{Block, Line, Outcome};
 use super::key_rule::KeyRule;
 use super::request::ITEM_BYTES;
-use crate::reader::{Content, ExtraColumns, FormatArgs, RECORD_BYTES_MAX, Reader, decode};
+use crate::reader::{ExtraColumns, FormatArgs, RECORD_BYTES_MAX, Reader, RecordKind, decode};
 use dedup_runtime::output::note;
 
 /// The number of blocks that may wait for the filter's main loop.
@@ -19,7 +20,7 @@ const BLOCKS_WAITING: usize = 2;
 #[derive(Debug)]
 pub struct Input {
     blocks: mpsc::Receiver<io::Result<Block>>,
-    /// An item that was received, but could not be merged into the previous block.
+    /// A block or error that was received, but could not be merged into the previous block.
     ahead: Option<io::Result<Block>>,
     lines_max: usize,
 }
@@ -97,20 +98,20 @@ impl Splitter {
     }
 
     /// Adds the current record. Returns the previous block if the record did not fit into it.
-    fn push(&mut self, reader: &Reader, content: Content) -> Option<Block> {
+    fn push(&mut self, reader: &Reader, content: RecordKind) -> Option<Block> {
         let keys = self.block.keys.len();
         let mut line = Line { number: reader.line, text_bytes: reader.text.len(), key_bytes: 0, digest: 0, outcome: Outcome::Undecided };
         let mut items_bytes = 0;
         match content {
-            Content::Entry => {
+            RecordKind::Entry => {
                 self.rule.append(&reader.entry.key, &mut self.block.keys);
                 let key = &self.block.keys[keys..];
                 (line.key_bytes, line.digest) = (key.len(), digest(key));
                 items_bytes = ITEM_BYTES + key.len() + key.bytes().filter(|byte| matches!(byte, b'"' | b'\\')).count();
             }
-            Content::Header => line.outcome = Outcome::Header,
-            Content::Blank => line.outcome = Outcome::Blank,
-            Content::Bad(bad) => line.outcome = Outcome::Bad(bad),
+            RecordKind::Header => line.outcome = Outcome::Header,
+            RecordKind::Blank => line.outcome = Outcome::Blank,
+            RecordKind::Bad(bad) => line.outcome = Outcome::Bad(bad),
         }
         let full = (!self.block.has_room(1, line.text_bytes, items_bytes, self.lines_max)).then(|| {
             let keys = self.block.keys.split_off(keys);

@@ -1,4 +1,4 @@
-//! Reports to the user on stderr: the run id, bad lines, outages, progress and the summary.
+//! Prints the messages of `dedup filter` on stderr: the id for `--resume`, lines without a usable key, outages, progress and the summary.
 
 use std::cell::Cell;
 use std::io::{IsTerminal, Write};

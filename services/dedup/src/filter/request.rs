@@ -1,4 +1,5 @@
-//! The JSON of a batch of checks, written and read without an allocation per line. An item is one check in the batch.
+//! The JSON of a batch of checks for `dedup filter`, written and read without an allocation per line.
+//! An item is one check in the batch. A run is one pass of the filter over its input, which `--resume` can repeat.
 
 use bytes::Bytes;
 use dedup_client::Problem;
@@ -12,24 +13,24 @@ use super::run_id::{RUN_ID_CHARS_MAX, RunId};
 /// dashes).
 pub const ITEM_BYTES: usize = r#"{"key":"","request_id":""},"#.len() + 3 + RUN_ID_CHARS_MAX + 1 + 20 + 1 + 16;
 
-const TAIL: &[u8] = b"]}";
+const BODY_END: &[u8] = b"]}";
 
 /// The JSON that starts every request body of a run.
 #[derive(Debug)]
-pub struct Head(Vec<u8>);
+pub struct BodyStart(Vec<u8>);
 
-impl Head {
+impl BodyStart {
     /// With `full`, the request asks for full results, from which a resumed run learns whether a duplicate's key is archived.
     pub fn new(group: Option<&str>, full: bool) -> serde_json::Result<Self> {
-        let mut head = Vec::from(b"{");
+        let mut body_start = Vec::from(b"{");
         if let Some(group) = group {
-            head.extend_from_slice(b"\"group\":");
-            serde_json::to_writer(&mut head, group)?;
-            head.push(b',');
+            body_start.extend_from_slice(b"\"group\":");
+            serde_json::to_writer(&mut body_start, group)?;
+            body_start.push(b',');
         }
         let detail: &[u8] = if full { br#""detail":"full","items":["# } else { br#""detail":"verdict","items":["# };
-        head.extend_from_slice(detail);
-        Ok(Self(head))
+        body_start.extend_from_slice(detail);
+        Ok(Self(body_start))
     }
 }
 
@@ -43,16 +44,16 @@ struct Item<'a> {
 #[derive(Debug)]
 pub struct Request {
     body: Bytes,
-    head_bytes: usize,
+    body_start_bytes: usize,
     /// Where each item ends in the body; a comma follows all but the last.
     ends: Vec<usize>,
 }
 
 impl Request {
     /// Builds the checks for the lines at `to_check`, which holds ascending indexes into the block.
-    pub fn new(head: &Head, run: &RunId, block: &Block, to_check: &[usize]) -> serde_json::Result<Self> {
-        let mut body = Vec::with_capacity(head.0.len() + block.items_bytes + TAIL.len());
-        body.extend_from_slice(&head.0);
+    pub fn new(body_start: &BodyStart, run: &RunId, block: &Block, to_check: &[usize]) -> serde_json::Result<Self> {
+        let mut body = Vec::with_capacity(body_start.0.len() + block.items_bytes + BODY_END.len());
+        body.extend_from_slice(&body_start.0);
         let mut ends = Vec::with_capacity(to_check.len());
         let mut wanted = to_check.iter().peekable();
         let mut request_id = String::new();
@@ -67,8 +68,8 @@ impl Request {
             serde_json::to_writer(&mut body, &Item { key, request_id: &request_id })?;
             ends.push(body.len());
         }
-        body.extend_from_slice(TAIL);
-        Ok(Self { body: body.into(), head_bytes: head.0.len(), ends })
+        body.extend_from_slice(BODY_END);
+        Ok(Self { body: body.into(), body_start_bytes: body_start.0.len(), ends })
     }
 
     /// Returns the number of items.
@@ -81,15 +82,15 @@ impl Request {
         if pending.len() == self.len() {
             return self.body.clone();
         }
-        let mut body = self.body[..self.head_bytes].to_vec();
+        let mut body = self.body[..self.body_start_bytes].to_vec();
         for (nth, item) in pending.iter().enumerate() {
             if nth > 0 {
                 body.push(b',');
             }
-            let start = item.checked_sub(1).map_or(self.head_bytes, |before| self.ends[before] + 1);
+            let start = item.checked_sub(1).map_or(self.body_start_bytes, |before| self.ends[before] + 1);
             body.extend_from_slice(&self.body[start..self.ends[*item]]);
         }
-        body.extend_from_slice(TAIL);
+        body.extend_from_slice(BODY_END);
         body.into()
     }
 }
@@ -161,16 +162,16 @@ mod tests {
 
     #[test]
     fn a_subset_is_resent_with_identical_items() {
-        let head = Head::new(Some("g\"1"), false).expect("JSON");
+        let body_start = BodyStart::new(Some("g\"1"), false).expect("JSON");
         let run = RunId::parse("r").expect("an id");
         // The second line is bad, and the third waits for an earlier line with the same key.
-        let request = Request::new(&head, &run, &block(&["eu:a", "", "eu:w", "eu:\"b\\", "eu:c"]), &[0, 3, 4]).expect("JSON");
+        let request = Request::new(&body_start, &run, &block(&["eu:a", "", "eu:w", "eu:\"b\\", "eu:c"]), &[0, 3, 4]).expect("JSON");
         let item = |key: &str, line: u64| format!(r#"{{"key":"{key}","request_id":"f1-r-{line}-0000000000000001"}}"#);
         let (a, b, c) = (item("eu:a", 10), item(r#"eu:\"b\\"#, 13), item("eu:c", 14));
-        let head = r#"{"group":"g\"1","detail":"verdict","items":["#;
-        assert_eq!(text(&request.body(&[0, 1, 2])), format!("{head}{a},{b},{c}]}}"));
-        assert_eq!(text(&request.body(&[0, 2])), format!("{head}{a},{c}]}}"));
-        assert_eq!(text(&request.body(&[1])), format!("{head}{b}]}}"));
+        let body_start = r#"{"group":"g\"1","detail":"verdict","items":["#;
+        assert_eq!(text(&request.body(&[0, 1, 2])), format!("{body_start}{a},{b},{c}]}}"));
+        assert_eq!(text(&request.body(&[0, 2])), format!("{body_start}{a},{c}]}}"));
+        assert_eq!(text(&request.body(&[1])), format!("{body_start}{b}]}}"));
         assert_eq!(request.len(), 3);
     }
 
@@ -179,8 +180,8 @@ mod tests {
         let run = RunId::parse(&"x".repeat(RUN_ID_CHARS_MAX)).expect("an id");
         let mut block = block(&["k", "k"]);
         block.lines.iter_mut().for_each(|line| line.number = u64::MAX);
-        let request = Request::new(&Head(Vec::new()), &run, &block, &[0, 1]).expect("JSON");
-        assert!(request.body.len() - TAIL.len() <= 2 * (ITEM_BYTES + 1));
+        let request = Request::new(&BodyStart(Vec::new()), &run, &block, &[0, 1]).expect("JSON");
+        assert!(request.body.len() - BODY_END.len() <= 2 * (ITEM_BYTES + 1));
     }
 
     #[test]

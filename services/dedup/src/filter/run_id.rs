@@ -1,4 +1,4 @@
-//! The id of a run, and the request ids derived from it.
+//! The id of a run (one pass of `dedup filter` over its input), and the request ids derived from it.
 //!
 //! A request id consists of the run, the line number and the key. A resumed run sends the same ids again, so it gets `first` for exactly
 //! the lines that were first before the crash. Any other run has different ids, and gets `duplicate` for those keys.

@@ -1,4 +1,5 @@
-//! Remembers a run until it has printed every line that it has recorded. A later run would otherwise drop those lines as duplicates.
+//! Keeps a marker file for each run of `dedup filter`, until it has printed every line whose key the service has recorded. The marker
+//! of an interrupted run blocks new runs, which would drop those lines as duplicates.
 
 use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt;

@@ -1,10 +1,10 @@
-//! The reasons why a run stops before the end of its input.
+//! The reasons why a run of `dedup filter` stops before the end of its input.
 
 use std::io;
 
 /// Why a run ends early.
 #[derive(Debug)]
-pub enum Stop {
+pub enum StopReason {
     /// An error that a retry would not fix.
     Fatal(anyhow::Error),
     /// The service rejected a request, and would do so again with the same options.
@@ -21,7 +21,7 @@ pub enum Stop {
     Signal(u8),
 }
 
-impl Stop {
+impl StopReason {
     /// Returns the exit code that the help text and the manual document.
     pub fn code(&self) -> u8 {
         match self {

@@ -1,4 +1,4 @@
-//! Loads the topic of a run, and creates it if necessary.
+//! Loads the topic that `dedup filter` checks its keys in, and creates it if necessary.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use dedup_client::{Client, Error, TopicPolicy, Window};
 
 use super::backoff::{Backoff, classify_error};
 use super::reporter::Reporter;
-use super::stop::Stop;
+use super::stop::StopReason;
 
 /// Returns the topic's policy. A missing topic is created with `window`, and an existing one keeps its own window.
 pub async fn ensure(
@@ -15,7 +15,7 @@ pub async fn ensure(
     window: Option<Window>,
     retry: Duration,
     reporter: &Reporter,
-) -> Result<TopicPolicy, Stop> {
+) -> Result<TopicPolicy, StopReason> {
     let mut backoff = Backoff::new(reporter, retry);
     loop {
         let error = match ensure_once(client, topic, window, reporter).await {
@@ -35,7 +35,7 @@ async fn ensure_once(
     topic: &str,
     window: Option<Window>,
     reporter: &Reporter,
-) -> Result<Result<TopicPolicy, Stop>, Error> {
+) -> Result<Result<TopicPolicy, StopReason>, Error> {
     match (client.get_topic(topic).await, window) {
         (Ok(view), _) => Ok(Ok(existing_policy(view.policy, topic, window, reporter))),
         (Err(error), Some(window)) if error.code() == Some("topic-not-found") => {
@@ -50,7 +50,7 @@ async fn ensure_once(
             Ok(Ok(TopicPolicy::default()))
         }
         (Err(error), None) if error.code() == Some("topic-not-found") => {
-            Ok(Err(Stop::Fatal(anyhow::anyhow!("topic {topic} does not exist; pass --window (for example 7d) to create it"))))
+            Ok(Err(StopReason::Fatal(anyhow::anyhow!("topic {topic} does not exist; pass --window (for example 7d) to create it"))))
         }
         (Err(error), _) => Err(error),
     }

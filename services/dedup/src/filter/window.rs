@@ -1,4 +1,5 @@
-//! Tracks the lines between input and output: the keys in flight, the lines that wait for them, and the next block to print.
+//! The reorder buffer of `dedup filter`: verdicts arrive in any order, but blocks of lines are printed in input order.
+//! It tracks the keys in flight, the lines that wait for them, and the next block to print.
 //!
 //! Architecture invariant: each key is in flight for at most one line, the earliest without a verdict. A later line can therefore never
 //! get `first` instead of an earlier one, even if requests are lost, retried or reordered.
@@ -6,7 +7,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use super::block::{Block, Outcome};
-use crate::reader::Bad;
+use crate::reader::LineError;
 
 /// The window accepts no more blocks once its lines have this many bytes.
 const TEXT_BYTES_MAX: usize = 64 << 20;
@@ -16,8 +17,8 @@ type LineRef = (u64, usize);
 
 /// The blocks that have been read but not yet printed, in input order. It is unrelated to a topic's retention window.
 #[derive(Debug)]
-pub struct Window {
-    blocks: VecDeque<Waiting>,
+pub struct ReorderWindow {
+    blocks: VecDeque<PendingBlock>,
     /// Number of the block at the front.
     front: u64,
     /// The digests of the keys in flight, each with the later lines that wait for its verdict.
@@ -28,12 +29,12 @@ pub struct Window {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingBlock {
     block: Block,
     undecided: usize,
 }
 
-impl Window {
+impl ReorderWindow {
     /// Creates a window that accepts new blocks while it has fewer than `lines_max` lines.
     pub fn new(lines_max: usize) -> Self {
         Self { blocks: VecDeque::new(), front: 0, in_flight: HashMap::new(), lines: 0, text_bytes: 0, lines_max }
@@ -68,7 +69,7 @@ impl Window {
         }
         self.lines += block.lines.len();
         self.text_bytes += block.text.len();
-        self.blocks.push_back(Waiting { block, undecided });
+        self.blocks.push_back(PendingBlock { block, undecided });
         (number, to_check)
     }
 
@@ -118,10 +119,10 @@ impl Window {
 
 /// Returns the text to print for a decided block, and its bad lines with their numbers. With `pass_bad`, the text includes bad and blank
 /// lines.
-pub fn output(block: &Block, pass_bad: bool) -> (Vec<u8>, Vec<(u64, &Bad)>) {
+pub fn output(block: &Block, pass_bad: bool) -> (Vec<u8>, Vec<(u64, &LineError)>) {
     let mut text = Vec::new();
     let mut bad_lines = Vec::new();
-    for (line, bytes) in block.texts() {
+    for (line, bytes) in block.lines_with_text() {
         match &line.outcome {
             Outcome::First | Outcome::Header => text.extend_from_slice(bytes),
             Outcome::Blank if pass_bad => text.extend_from_slice(bytes),

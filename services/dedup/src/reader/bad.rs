@@ -1,8 +1,8 @@
-//! The errors for lines that have no usable key.
+//! The errors for "bad" lines: input lines of `dedup import` or `dedup filter` that have no usable key.
 
 /// Why a line has no usable key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Bad {
+pub enum LineError {
     /// The row's fields are invalid.
     #[error("{0}")]
     Row(Box<str>),
@@ -27,7 +27,7 @@ pub enum Bad {
     Rejected(Box<str>),
 }
 
-impl Bad {
+impl LineError {
     /// A problem with a row's fields.
     pub fn row(text: impl Into<Box<str>>) -> Self {
         Self::Row(text.into())

@@ -1,6 +1,7 @@
-//! Recognizes what database clients draw around results on a screen.
+//! Recognizes the borders, underlines and footers that clients such as psql and mysql print around a result, so that they are not
+//! mistaken for keys.
 
-/// The message for such an input.
+/// The error for an input that contains such decoration.
 pub const SCREEN_OUTPUT: &str = "this looks like a database client's screen output, whose decoration would become part of the keys; \
     export with psql --csv or mysql --batch and pass --key-column, or pass --verbatim if it is data";
 

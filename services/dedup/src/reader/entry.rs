@@ -1,11 +1,11 @@
-//! The values of a record, and the checks that all formats apply to them.
+//! The key, group and time of one input record (a line or a table row), and the checks that all input formats apply to them.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
 
-use super::spreadsheet::Rounding;
+use super::spreadsheet::RoundingEvidence;
 use super::suspicious::SuspiciousLines;
-use super::{Bad, FormatArgs, joined};
+use super::{FormatArgs, LineError, joined};
 
 /// Keys that look damaged by a spreadsheet are remembered, to reject one that occurs twice. Beyond this many, all such keys are rejected.
 const SUSPICIOUS_KEYS_MAX: usize = 1_000;
@@ -33,15 +33,16 @@ impl Entry {
 /// With `--verbatim`, all pass, and only a spreadsheet's damage causes a warning.
 #[derive(Debug, Default)]
 pub struct KeyChecks {
-    pub(super) rounding: Rounding,
+    pub(super) rounding: RoundingEvidence,
     pub(super) is_verbatim: bool,
     pub(super) suspicious: SuspiciousLines,
+    /// The hashes of the keys so far that look damaged.
     suspicious_keys: HashSet<u64>,
 }
 
 impl KeyChecks {
     /// Rejects a key or key part that is damaged, and flags one that may be.
-    pub(super) fn check(&mut self, key: &[u8]) -> Result<(), Bad> {
+    pub(super) fn check(&mut self, key: &[u8]) -> Result<(), LineError> {
         if self.is_verbatim {
             self.rounding.damaged += u64::from(self.rounding.check(key).is_err());
             return Ok(());

@@ -1,10 +1,10 @@
-//! The backslash escapes of MySQL's output and psql's COPY text format.
+//! Detects and decodes the backslash escapes of MySQL's output and psql's COPY text format.
 
-use super::{Bad, quoted};
+use super::{LineError, quoted};
 
 pub const ESCAPE_ADVICE: &str = "if MySQL or psql's COPY text format wrote the file, pass --escape backslash";
 
-/// Returns whether a writer that escapes could have produced this value. It doubles every literal backslash.
+/// Returns whether every backslash in the value starts a known escape. A dump with escapes has no others: it doubles literal ones.
 pub fn may_be_escaped(value: &[u8]) -> bool {
     let mut rest = value.iter();
     while rest.any(|byte| *byte == b'\\') {
@@ -15,17 +15,17 @@ pub fn may_be_escaped(value: &[u8]) -> bool {
     true
 }
 
-pub fn ambiguous_escape(value: &[u8]) -> Bad {
-    Bad::ambiguous(format!("{} may contain an escape; {ESCAPE_ADVICE}, otherwise --escape none", quoted(value)))
+pub fn ambiguous_escape(value: &[u8]) -> LineError {
+    LineError::ambiguous(format!("{} may contain an escape; {ESCAPE_ADVICE}, otherwise --escape none", quoted(value)))
 }
 
 /// Decodes a line of a dump with one column.
-pub fn unescape_line(line: &[u8]) -> Result<Vec<u8>, Bad> {
+pub fn unescape_line(line: &[u8]) -> Result<Vec<u8>, LineError> {
     let (mut rest, mut value) = (line.iter().copied(), Vec::with_capacity(line.len()));
     while let Some(byte) = rest.next() {
         if byte == b'\\' {
-            let letter = rest.next().ok_or_else(|| Bad::unreadable("the value continues on the next line; pass --key-column 1"))?;
-            value.push(unescaped(letter).ok_or_else(|| Bad::row("the key is NULL"))?);
+            let letter = rest.next().ok_or_else(|| LineError::unreadable("the value continues on the next line; pass --key-column 1"))?;
+            value.push(unescaped(letter).ok_or_else(|| LineError::row("the key is NULL"))?);
         } else {
             value.push(byte);
         }

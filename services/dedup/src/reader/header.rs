@@ -4,7 +4,7 @@ use std::io;
 
 use super::decoration::{SCREEN_OUTPUT, is_frame};
 use super::fields::Fields;
-use super::joined::SecondHeader;
+use super::joined::SecondHeaderDetector;
 use super::lines::LineReader;
 use super::options::{Escape, FormatArgs};
 use super::sniff::has_time;
@@ -17,18 +17,18 @@ pub const DELIMITERS: [u8; 4] = *b"\t,;|";
 /// How many rows are searched for the header. Titles and comments can precede it.
 const HEADER_ROWS_MAX: usize = 20;
 
-/// The result of reading the start of a table.
-pub enum Start {
+/// What a table starts with, not counting titles and comments.
+pub enum FirstRow {
     /// There are no rows.
     Empty,
     /// The header and everything before it.
     Header(Table),
     /// The first row of data, whose fields the table holds.
-    Row(Table),
+    Data(Table),
 }
 
 /// Reads up to the header or the first row, and appends these lines to `text`.
-pub fn read_start(lines: &mut LineReader, text: &mut Vec<u8>, format: &FormatArgs, extra: &ExtraColumns) -> io::Result<Start> {
+pub fn read_start(lines: &mut LineReader, text: &mut Vec<u8>, format: &FormatArgs, extra: &ExtraColumns) -> io::Result<FirstRow> {
     let wanted: Vec<&str> = format.key_column.iter().chain(&extra.group).chain(&extra.time).map(String::as_str).collect();
     let has_names = wanted.iter().any(|column| number(column).is_none());
     if has_names && format.no_header {
@@ -36,14 +36,14 @@ pub fn read_start(lines: &mut LineReader, text: &mut Vec<u8>, format: &FormatArg
     }
     let mut delimiters = format.delimiter.map_or(DELIMITERS.to_vec(), |delimiter| vec![delimiter]);
     // If a row has only one field, assume the usual delimiter of its writer.
-    let usual = if format.escape == Some(Escape::Backslash) { b'\t' } else { b',' };
+    let default_delimiter = if format.escape == Some(Escape::Backslash) { b'\t' } else { b',' };
     let mut first_row = None;
     // The rows above the header, and how many of them a blank line separates from it.
     let (mut above, mut separated) = (Vec::new(), 0);
     for _ in 0..HEADER_ROWS_MAX {
-        let mut readings: Vec<Fields> = delimiters.iter().map(|delimiter| Fields::new(*delimiter, format)).collect();
+        let mut candidates: Vec<Fields> = delimiters.iter().map(|delimiter| Fields::new(*delimiter, format)).collect();
         let (start, number) = (text.len(), lines.lines + 1);
-        let Some(row) = read_row(lines, text, &mut readings)? else { break };
+        let Some(row) = read_row(lines, text, &mut candidates)? else { break };
         let line = without_bom(&text[start..]).trim_ascii();
         match line {
             _ if row.is_blank || line.iter().all(|byte| DELIMITERS.contains(byte)) => separated = above.len(),
@@ -52,17 +52,17 @@ pub fn read_start(lines: &mut LineReader, text: &mut Vec<u8>, format: &FormatArg
             [b's', b'e', b'p', b'=', delimiter] => delimiters = vec![*delimiter],
             _ if has_names => {
                 first_row.get_or_insert_with(|| quoted(line));
-                readings.retain(|fields| wanted.iter().all(|column| positions(fields, column).next().is_some()));
-                if let Some(fields) = readings.into_iter().max_by_key(|fields| (fields.len(), fields.delimiter == usual)) {
+                candidates.retain(|fields| wanted.iter().all(|column| positions(fields, column).next().is_some()));
+                if let Some(fields) = candidates.into_iter().max_by_key(|fields| (fields.len(), fields.delimiter == default_delimiter)) {
                     let table = Table { skipped_rows: above.len(), ..table(fields, true, format, extra)? };
                     reject_data(&above[separated..], &table, format)?;
-                    return Ok(Start::Header(table));
+                    return Ok(FirstRow::Header(table));
                 }
                 above.push((number, without_bom(&text[start..]).to_vec()));
             }
             _ => {
-                let is_detected = readings.len() > 1;
-                let table = table(only_reading(readings, usual)?, format.header, format, extra)?;
+                let is_detected = candidates.len() > 1;
+                let table = table(pick_delimiter(candidates, default_delimiter)?, format.header, format, extra)?;
                 let delimiter = char::from(table.fields.delimiter);
                 // Keys are often composed with these characters, and a table of one column looks the same.
                 if is_detected && ";|".contains(delimiter) && wanted == ["1"] && !format.header && !has_time(line) {
@@ -73,12 +73,12 @@ pub fn read_start(lines: &mut LineReader, text: &mut Vec<u8>, format: &FormatArg
                 if !format.header && !format.no_header && may_be_header(&table) {
                     return Err(invalid(format!("the first row, {}, may be a header; pass --header or --no-header", quoted(line))));
                 }
-                return Ok(if format.header { Start::Header(table) } else { Start::Row(table) });
+                return Ok(if format.header { FirstRow::Header(table) } else { FirstRow::Data(table) });
             }
         }
     }
     match first_row {
-        None if lines.append_to(text)?.is_none() => Ok(Start::Empty),
+        None if lines.append_to(text)?.is_none() => Ok(FirstRow::Empty),
         first => {
             let first = first.unwrap_or_else(|| "blank".to_owned());
             let advice = if first.starts_with("\"{") {
@@ -110,17 +110,17 @@ fn reject_data(rows: &[(u64, Vec<u8>)], table: &Table, format: &FormatArgs) -> i
     Ok(())
 }
 
-/// Picks the delimiter that splits the row into several fields, or else `usual`. `readings` has the row as split by each candidate. A tab
-/// wins, because it is hardly ever part of a value.
-fn only_reading(mut readings: Vec<Fields>, usual: u8) -> io::Result<Fields> {
-    readings.sort_by_key(|fields| (fields.is_well_quoted(), fields.len() > 1, fields.delimiter == usual));
+/// Picks the delimiter that splits the row into several fields, or else the default. `candidates` has the row as split by each
+/// delimiter. A tab wins, because it is hardly ever part of a value.
+fn pick_delimiter(mut candidates: Vec<Fields>, default_delimiter: u8) -> io::Result<Fields> {
+    candidates.sort_by_key(|fields| (fields.is_well_quoted(), fields.len() > 1, fields.delimiter == default_delimiter));
     let is_table = |fields: &Fields| fields.len() > 1 && fields.is_well_quoted();
-    match readings.iter().position(|fields| is_table(fields) && fields.delimiter == b'\t') {
-        Some(tab) => Ok(readings.swap_remove(tab)),
-        None if readings.iter().filter(|fields| is_table(fields)).count() > 1 => {
+    match candidates.iter().position(|fields| is_table(fields) && fields.delimiter == b'\t') {
+        Some(tab) => Ok(candidates.swap_remove(tab)),
+        None if candidates.iter().filter(|fields| is_table(fields)).count() > 1 => {
             Err(invalid("the first row contains several possible delimiters; pass --delimiter"))
         }
-        None => Ok(readings.pop().expect("there is at least one delimiter")),
+        None => Ok(candidates.pop().expect("there is at least one delimiter")),
     }
 }
 
@@ -149,6 +149,7 @@ fn positions(fields: &Fields, column: &str) -> impl Iterator<Item = usize> {
     fields.iter().enumerate().filter(move |(index, name)| matches(*index, name)).map(|(index, _)| index)
 }
 
+/// Finds the chosen columns in `fields`, which holds the header or the first row.
 fn table(fields: Fields, has_header: bool, format: &FormatArgs, extra: &ExtraColumns) -> io::Result<Table> {
     fields.check_width().map_err(invalid)?;
     let index = |column: &String| match positions(&fields, column).collect::<Vec<_>>()[..] {
@@ -166,7 +167,7 @@ fn table(fields: Fields, has_header: bool, format: &FormatArgs, extra: &ExtraCol
         escape: format.escape.or(format.verbatim.then_some(Escape::None)),
         skipped_rows: 0,
         rows_read: 0,
-        second_header: SecondHeader::default(),
+        second_header: SecondHeaderDetector::default(),
         is_quoting_stated: format.quote.is_some(),
         fields,
     })

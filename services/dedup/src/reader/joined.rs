@@ -4,7 +4,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::Bad;
+use super::LineError;
 use super::fields::Fields;
 use super::header::DELIMITERS;
 use super::suspicious::SuspiciousLines;
@@ -12,17 +12,17 @@ use super::suspicious::SuspiciousLines;
 pub const ADVICE: &str = "process each file separately, or pass --verbatim if the line is data";
 
 /// Rejects a line that starts with the byte order mark of another encoding.
-pub fn check_encoding(line: &[u8]) -> Result<(), Bad> {
+pub fn check_encoding(line: &[u8]) -> Result<(), LineError> {
     // The marks of UTF-8 and UTF-16, decoded as UTF-16 or Windows-1252.
     const MISREAD_BOMS: [&str; 6] = ["\u{bbef}", "\u{efbb}", "\u{fffe}", "ï»¿", "ÿþ", "þÿ"];
     let is_other_encoding = line.first() >= Some(&0x80) && MISREAD_BOMS.iter().any(|mark| line.starts_with(mark.as_bytes()));
-    if is_other_encoding { Err(Bad::unreadable(format!("a file in another encoding starts here; {ADVICE}"))) } else { Ok(()) }
+    if is_other_encoding { Err(LineError::unreadable(format!("a file in another encoding starts here; {ADVICE}"))) } else { Ok(()) }
 }
 
 /// Rejects a key that runs into the next file, because its own file has no final line end.
-pub fn check_key(key: &[u8]) -> Result<(), Bad> {
+pub fn check_key(key: &[u8]) -> Result<(), LineError> {
     if !key.is_ascii() && memchr::memmem::find(key, "\u{feff}".as_bytes()).is_some() {
-        return Err(Bad::ambiguous(format!("the key contains a byte order mark, where a second file may start; {ADVICE}")));
+        return Err(LineError::ambiguous(format!("the key contains a byte order mark, where a second file may start; {ADVICE}")));
     }
     Ok(())
 }
@@ -34,8 +34,8 @@ pub fn is_same_header(row: &Fields, header: &[Vec<u8>]) -> bool {
 
 /// Watches the rows of a table for the header of another file. A value may equal a column's name, so that alone is only a warning.
 #[derive(Default)]
-pub struct SecondHeader {
-    /// The rows checked so far.
+pub struct SecondHeaderDetector {
+    /// The number of rows checked so far.
     rows: u64,
     has_key_without_digit: bool,
     first_row: Vec<Vec<u8>>,
@@ -46,7 +46,7 @@ pub struct SecondHeader {
     suspect: Option<(u64, Option<usize>)>,
 }
 
-impl SecondHeader {
+impl SecondHeaderDetector {
     /// Rejects a row that is another file's header, or that shows the previous row to be one. `has_bom` says whether it starts with a
     /// byte order mark, and `key` is the index of a key column.
     pub fn check(
@@ -57,16 +57,16 @@ impl SecondHeader {
         header: &[Vec<u8>],
         key: usize,
         suspicious: &mut SuspiciousLines,
-    ) -> Result<(), Bad> {
+    ) -> Result<(), LineError> {
         let value = row.get(key).unwrap_or_default();
         // Keys nearly always contain a digit, and column names rarely do.
         let is_word = !has_digit(value);
         if let Some((line, name_at)) = self.suspect.take()
             && self.has_moved_key(row, key, name_at)
         {
-            return Err(Bad::SecondHeader { line });
+            return Err(LineError::SecondHeader { line });
         }
-        // The other file may have another delimiter.
+        // The other file may have another delimiter, so the fields of a short row are split again at every known one.
         let pieces = if row.len() < header.len() { usize::MAX } else { 1 };
         let cells = || row.iter().flat_map(|field| field.splitn(pieces, |byte| DELIMITERS.contains(byte)));
         let has = |name: &[u8]| !name.is_empty() && cells().any(|cell| is_same_name(cell, name));
@@ -84,12 +84,12 @@ impl SecondHeader {
         let had_number = |at: usize| self.first_row.get(at).is_some_and(|first| is_number(first));
         let is_reordered = names > 1 && has_only_words && name_at.is_some_and(|at| had_number(at) || keeps_a_name());
         if is_mostly_names || is_reordered || is_run_together || (has_bom && (has_key_name || has_only_words)) {
-            return Err(Bad::SecondHeader { line });
+            return Err(LineError::SecondHeader { line });
         }
         let is_first_word = is_word && !self.has_key_without_digit && (self.rows > 0 || has_digit(&header[key]));
         // A word such as `admin` can be both a name and a key, but `order_id` is hardly a key.
         if is_first_word && has_key_name && header.len() == 1 && value.to_ascii_lowercase().ends_with(b"id") {
-            suspicious.flag(Bad::ambiguous(Bad::SecondHeader { line }.to_string()));
+            suspicious.flag(LineError::ambiguous(LineError::SecondHeader { line }.to_string()));
         } else if has_bom || has_key_name || ((is_first_word || names > 0) && has_only_words) || is_total(value) {
             suspicious.warn(line, "it may be a header or a total");
             self.suspect = (is_first_word && names > 0).then_some((line, name_at));

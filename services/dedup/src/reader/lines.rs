@@ -13,16 +13,16 @@ const CR_PROBE_BYTES: usize = 32 << 10;
 const NOT_TEXT: &str = "contains a NUL byte, so it is not UTF-8 text; for UTF-16 pass --encoding utf-16le or utf-16be, unpack an archive \
     first, save a spreadsheet as CSV, or pass --verbatim if the byte is data";
 
-/// What ends a line, besides LF and CRLF.
+/// Whether a lone CR ends a line. LF and CRLF always do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LineEnds {
-    /// A lone CR too, if the input has no LF before its last byte.
+    /// It does if the input has no LF before its last byte.
     Detect,
-    /// A lone CR too, if the first line ends with one.
+    /// It does if the first line ends with one.
     AsFirstLine,
-    /// Nothing: a lone CR is part of the line.
+    /// It never does, and is part of the line.
     Lf,
-    /// A lone CR.
+    /// It always does.
     Any,
 }
 

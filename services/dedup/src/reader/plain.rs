@@ -5,7 +5,7 @@ use memchr::{memchr, memchr_iter};
 use super::decoration::{RESEMBLES_FOOTER, SCREEN_OUTPUT, is_frame, is_labelled_or_quoted, is_underline, row_count};
 use super::escapes::{ambiguous_escape, may_be_escaped, unescape_line};
 use super::options::Escape;
-use super::{Bad, Content, Entry};
+use super::{Entry, LineError, RecordKind};
 
 /// How many leading lines are checked for the frame or underline of a database client's output. A prompt and a query can precede it. Later
 /// lines are not checked, because logs contain rulers too.
@@ -20,8 +20,11 @@ const ID_SPACES_MAX: usize = 2;
 #[derive(Default)]
 pub struct PlainLines {
     escape: Option<Escape>,
+    /// The number of keys whose backslashes were kept, but may be escapes.
     possible_escapes: u64,
+    /// The first lines resemble a database client's screen output.
     may_be_decorated: bool,
+    /// The previous line began or ended with a space.
     follows_padded_line: bool,
     has_unpadded_line: bool,
 }
@@ -32,7 +35,7 @@ impl PlainLines {
     }
 
     /// Reads line `number` into `entry`.
-    pub fn read(&mut self, line: &[u8], number: u64, entry: &mut Entry) -> Result<Content, Bad> {
+    pub fn read(&mut self, line: &[u8], number: u64, entry: &mut Entry) -> Result<RecordKind, LineError> {
         if entry.checks.is_verbatim {
             entry.checks.check(line)?;
         } else {
@@ -46,21 +49,21 @@ impl PlainLines {
         self.has_unpadded_line |= !may_be_padded && !line.is_empty();
         let text = if may_be_padded { std::str::from_utf8(line).ok() } else { None };
         entry.key.extend_from_slice(text.map_or(line, |text| entry.padding.apply(text).as_bytes()));
-        Ok(Content::Entry)
+        Ok(RecordKind::Entry)
     }
 
     /// Rejects or flags a line that looks like a database client's decoration, an escape or a damaged id.
-    fn check(&mut self, line: &[u8], number: u64, entry: &mut Entry) -> Result<(), Bad> {
+    fn check(&mut self, line: &[u8], number: u64, entry: &mut Entry) -> Result<(), LineError> {
         let is_underlined = (2..=UNDERLINE_LINES).contains(&number) && line.len() > 3 && is_underline(line);
         // Clients pad their columns or separate them. A bare line of dashes is common in logs.
         let has_columns = || self.follows_padded_line || line.iter().any(|byte| !b"-=".contains(byte));
         self.may_be_decorated |= is_underlined || (number == 1 && is_labelled_or_quoted(line));
         if (is_underlined && has_columns()) || (number <= FRAME_LINES && is_frame(line)) {
-            return Err(Bad::unreadable(SCREEN_OUTPUT));
+            return Err(LineError::unreadable(SCREEN_OUTPUT));
         }
         // A line such as `(2 rows)` is a real footer if its count matches the lines above it, apart from the decoration.
         match row_count(line).map(|rows| number.saturating_sub(rows)) {
-            Some(2..=DECORATION_LINES) => return Err(Bad::ambiguous(SCREEN_OUTPUT)),
+            Some(2..=DECORATION_LINES) => return Err(LineError::ambiguous(SCREEN_OUTPUT)),
             Some(_) => entry.checks.suspicious.warn(number, RESEMBLES_FOOTER),
             None => {}
         }

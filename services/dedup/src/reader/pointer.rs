@@ -7,9 +7,9 @@ use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::bad::Bad;
+use super::bad::LineError;
 
-/// The parser error that marks a duplicate field. It is converted to [`Bad::DuplicateField`], and never printed.
+/// The parser error that marks a duplicate field. It is converted to [`LineError::DuplicateField`], and never printed.
 const DUPLICATE_FIELD: &str = "duplicate field on the pointer's path";
 
 /// The location of a value in a JSON document.
@@ -35,29 +35,29 @@ impl Pointer {
     }
 
     /// Returns the JSON text of the value that the pointer selects.
-    pub fn raw_in<'a>(&self, line: &'a [u8]) -> Result<Option<&'a str>, Bad> {
+    pub fn raw_in<'a>(&self, line: &'a [u8]) -> Result<Option<&'a str>, LineError> {
         let mut document = serde_json::Deserializer::from_slice(line);
         let found = Find(&self.0)
             .deserialize(&mut document)
-            .map_err(|error| if error.to_string().starts_with(DUPLICATE_FIELD) { Bad::DuplicateField } else { not_json(error) })?;
+            .map_err(|error| if error.to_string().starts_with(DUPLICATE_FIELD) { LineError::DuplicateField } else { not_json(error) })?;
         document.end().map_err(not_json)?;
         Ok(found.map(RawValue::get))
     }
 
     /// Returns the selected string or number. A number stays as written, because different long ids could become the same float.
-    pub fn text_in<'a>(&self, line: &'a [u8]) -> Result<Cow<'a, str>, Bad> {
-        let raw = self.raw_in(line)?.ok_or(Bad::Absent)?;
+    pub fn text_in<'a>(&self, line: &'a [u8]) -> Result<Cow<'a, str>, LineError> {
+        let raw = self.raw_in(line)?.ok_or(LineError::Absent)?;
         match raw.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
             Some(plain) if !plain.contains('\\') => Ok(Cow::Borrowed(plain)),
             Some(_) => serde_json::from_str(raw).map(Cow::Owned).map_err(not_json),
             None if raw.starts_with(|c: char| c == '-' || c.is_ascii_digit()) => Ok(Cow::Borrowed(raw)),
-            None => Err(Bad::NotText),
+            None => Err(LineError::NotText),
         }
     }
 }
 
-fn not_json(error: serde_json::Error) -> Bad {
-    Bad::NotJson(error.to_string().into())
+fn not_json(error: serde_json::Error) -> LineError {
+    LineError::NotJson(error.to_string().into())
 }
 
 /// Follows the remaining tokens, starting at the deserializer's current value.
@@ -170,7 +170,7 @@ impl Visitor<'_> for NameEquals<'_> {
 mod tests {
     use super::*;
 
-    fn at(pointer: &str, line: &str) -> Result<String, Bad> {
+    fn at(pointer: &str, line: &str) -> Result<String, LineError> {
         Pointer::parse(pointer).expect("a pointer").text_in(line.as_bytes()).map(Cow::into_owned)
     }
 
@@ -189,10 +189,10 @@ mod tests {
     #[test]
     fn a_duplicate_field_on_the_path_is_rejected() {
         for twice in [r#"{"id":1,"id":2}"#, r#"{"id":{},"x":0,"id":2}"#, r#"{"id":1,"\u0069d":1}"#] {
-            assert_eq!(at("/id", twice), Err(Bad::DuplicateField), "{twice}");
+            assert_eq!(at("/id", twice), Err(LineError::DuplicateField), "{twice}");
         }
-        assert_eq!(at("/a/id", r#"{"a":{"id":1},"a":{"id":1}}"#), Err(Bad::DuplicateField));
-        assert_eq!(at("/id", r#"{"x":1,"x":2,"id":{"y":1},"id2":1}"#), Err(Bad::NotText), "duplicates outside the path are ignored");
+        assert_eq!(at("/a/id", r#"{"a":{"id":1},"a":{"id":1}}"#), Err(LineError::DuplicateField));
+        assert_eq!(at("/id", r#"{"x":1,"x":2,"id":{"y":1},"id2":1}"#), Err(LineError::NotText), "duplicates outside the path are ignored");
     }
 
     #[test]
@@ -205,14 +205,14 @@ mod tests {
     #[test]
     fn missing_non_text_and_invalid_values_have_distinct_errors() {
         for absent in [r#"{"a":1}"#, "[1]", "1", r#""id""#, "null", "{}", "true", "1.5", "-3"] {
-            assert_eq!(at("/id", absent), Err(Bad::Absent), "{absent}");
+            assert_eq!(at("/id", absent), Err(LineError::Absent), "{absent}");
         }
-        assert_eq!(at("/01", "[1,2]"), Err(Bad::Absent), "an index has no leading zero");
+        assert_eq!(at("/01", "[1,2]"), Err(LineError::Absent), "an index has no leading zero");
         for other in ["true", "null", "[]", "{}"] {
-            assert_eq!(at("/id", &format!("{{\"id\":{other}}}")), Err(Bad::NotText), "{other}");
+            assert_eq!(at("/id", &format!("{{\"id\":{other}}}")), Err(LineError::NotText), "{other}");
         }
         for broken in ["", "{", r#"{"id":1"#, r#"{"id":1} x"#, r#"{"id":1}{"id":2}"#, "id"] {
-            assert!(matches!(at("/id", broken), Err(Bad::NotJson(_))), "{broken}");
+            assert!(matches!(at("/id", broken), Err(LineError::NotJson(_))), "{broken}");
         }
         assert!(Pointer::parse("id").is_err());
     }

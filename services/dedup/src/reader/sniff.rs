@@ -42,7 +42,8 @@ pub fn reject_table(source: Stream, name: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Keys are often composed with `;` or `|`, so these count only with further evidence.
+/// Returns whether the line looks like a table row with this delimiter. Keys are often composed with `;` or `|`, so these count only
+/// if the file is named like a table or the line has a date.
 fn is_row(line: &[u8], delimiter: u8, is_named_table: bool) -> bool {
     line.contains(&delimiter) && (is_named_table || b",\t".contains(&delimiter) || has_time(line))
 }

@@ -1,6 +1,6 @@
 //! Recognizes ids that a spreadsheet has damaged, so that different rows may have the same key.
 
-use super::{Bad, quoted};
+use super::{LineError, quoted};
 
 /// The significant digits that spreadsheets keep.
 const PRECISION: usize = 15;
@@ -27,7 +27,7 @@ const ERROR_VALUES: [&str; 16] = [
 
 /// The evidence of rounding in the keys of one input.
 #[derive(Debug, Default)]
-pub struct Rounding {
+pub struct RoundingEvidence {
     /// Clearly damaged keys that `--verbatim` let through.
     pub damaged: u64,
     /// Numeric keys with only zeros beyond the precision, and the number of those zeros.
@@ -37,15 +37,15 @@ pub struct Rounding {
     exact_numbers: u64,
 }
 
-impl Rounding {
-    /// Rejects a value that looks damaged, and keeps the evidence for [`Rounding::warning`].
-    pub fn check(&mut self, value: &[u8]) -> Result<(), Bad> {
+impl RoundingEvidence {
+    /// Rejects a value that looks damaged, and keeps the evidence for [`RoundingEvidence::warning`].
+    pub fn check(&mut self, value: &[u8]) -> Result<(), LineError> {
         let id = without_region(value.trim_ascii());
         if is_scientific(id) {
-            return Err(Bad::ambiguous(format!("{} looks like an id that a spreadsheet has rounded; {ADVICE}", quoted(value))));
+            return Err(LineError::ambiguous(format!("{} looks like an id that a spreadsheet has rounded; {ADVICE}", quoted(value))));
         }
         if is_error_value(id) || is_error_value(value) {
-            return Err(Bad::ambiguous(format!("{} looks like a spreadsheet's error value; {ADVICE}", quoted(value))));
+            return Err(LineError::ambiguous(format!("{} looks like a spreadsheet's error value; {ADVICE}", quoted(value))));
         }
         if id.len() > PRECISION && id.iter().all(|byte| byte.is_ascii_digit() || b",. '".contains(byte)) {
             let excess = || id.iter().filter(|byte| byte.is_ascii_digit()).skip(PRECISION);

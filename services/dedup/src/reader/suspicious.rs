@@ -3,19 +3,20 @@
 
 use std::io;
 
-use super::Bad;
+use super::LineError;
 use super::lines::LineReader;
 
 /// Suspicious lines count as rare while there is at most one per this many lines.
 const LINES_PER_SUSPICIOUS_LINE: u64 = 100;
 const WARNINGS_MAX: u64 = 10;
 
+/// Counts the suspicious lines of one input, and collects the warnings about them.
 #[derive(Debug, Default)]
 pub struct SuspiciousLines {
     /// Whether rare suspicious lines are rejected too.
     pub is_strict: bool,
     /// Why the current record may be damaged.
-    current: Option<Bad>,
+    current: Option<LineError>,
     count: u64,
     warnings: Vec<String>,
     warning_count: u64,
@@ -23,12 +24,12 @@ pub struct SuspiciousLines {
 
 impl SuspiciousLines {
     /// Marks the current record as suspicious, for [`SuspiciousLines::evaluate`].
-    pub fn flag(&mut self, cause: Bad) {
+    pub fn flag(&mut self, cause: LineError) {
         self.current.get_or_insert(cause);
     }
 
     /// Returns why the record at `line` is rejected, if it is suspicious and such records are not rare.
-    pub fn evaluate(&mut self, line: u64, lines: &mut LineReader) -> io::Result<Option<Bad>> {
+    pub fn evaluate(&mut self, line: u64, lines: &mut LineReader) -> io::Result<Option<LineError>> {
         let Some(cause) = self.current.take() else { return Ok(None) };
         let is_rare = !self.is_strict && self.count <= line / LINES_PER_SUSPICIOUS_LINE && lines.has_at_least(LINES_PER_SUSPICIOUS_LINE)?;
         self.count += 1;

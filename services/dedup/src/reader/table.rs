@@ -4,12 +4,12 @@ use super::decoration::{RESEMBLES_FOOTER, SCREEN_OUTPUT, is_underline, row_count
 use super::escapes::{ESCAPE_ADVICE, ambiguous_escape, may_be_escaped};
 use super::fields::Fields;
 use super::options::Escape;
-use super::{Bad, Content, Entry, joined, quoted};
+use super::{Entry, LineError, RecordKind, joined, quoted};
 use crate::input::without_bom;
 
 const QUOTE_ADVICE: &str = "pass --quote double if quotes enclose fields, or --quote none if they are data";
 
-/// The layout of a table, and its current row.
+/// The columns and syntax of a CSV or TSV input, and its current row.
 pub struct Table {
     pub fields: Fields,
     /// The indexes of the key's columns. `group` and `time` are column indexes too.
@@ -24,27 +24,27 @@ pub struct Table {
     pub escape: Option<Escape>,
     /// `--quote` was given.
     pub is_quoting_stated: bool,
-    /// Titles and comments above the header.
+    /// The number of title and comment rows above the header.
     pub skipped_rows: usize,
     pub rows_read: u64,
-    pub second_header: joined::SecondHeader,
+    pub second_header: joined::SecondHeaderDetector,
 }
 
 impl Table {
     /// Reads the current row, which is written as `text` at `line`, into `entry`.
-    pub fn read(&mut self, text: &[u8], line: u64, entry: &mut Entry) -> Result<Content, Bad> {
+    pub fn read(&mut self, text: &[u8], line: u64, entry: &mut Entry) -> Result<RecordKind, LineError> {
         self.rows_read += 1;
         let fields = &self.fields;
-        fields.check_width().map_err(Bad::row)?;
+        fields.check_width().map_err(LineError::row)?;
         if !entry.checks.is_verbatim && self.rows_read <= 1 + u64::from(self.header.is_none()) && is_underline(text.trim_ascii()) {
-            return Err(Bad::unreadable(SCREEN_OUTPUT));
+            return Err(LineError::unreadable(SCREEN_OUTPUT));
         }
         if fields.iter().all(|field| field.trim_ascii().is_empty()) {
-            return Ok(Content::Blank);
+            return Ok(RecordKind::Blank);
         }
         if let Some(rows) = fields.get(0).filter(|_| fields.len() == 1).and_then(row_count) {
             if self.width > 1 || rows == self.rows_read - 1 {
-                return Ok(Content::Blank);
+                return Ok(RecordKind::Blank);
             }
             entry.checks.suspicious.warn(line, RESEMBLES_FOOTER);
         }
@@ -52,7 +52,7 @@ impl Table {
             let has_bom = without_bom(text).len() < text.len();
             // Skip a repeated header. In a table of one column it could be a key, unless a byte order mark shows that a file starts.
             if (self.width > 1 || has_bom) && joined::is_same_header(fields, header) {
-                return Ok(Content::Blank);
+                return Ok(RecordKind::Blank);
             }
             if !entry.checks.is_verbatim {
                 self.second_header.check(fields, line, has_bom, header, self.key[0], &mut entry.checks.suspicious)?;
@@ -62,19 +62,21 @@ impl Table {
         // Extra fields are allowed if they are empty, because spreadsheets pad rows with empty cells.
         if fields.len() < self.width || self.is_wider_than_header() {
             let (found, width, delimiter) = (fields.len(), self.width, char::from(fields.delimiter));
-            return Err(Bad::row(format!(
+            return Err(LineError::row(format!(
                 "expected {width} fields separated by {delimiter:?}, found {found}; check --delimiter, --escape and --quote"
             )));
         }
         for (nth, index) in self.key.iter().enumerate() {
             let value = entry.padding.apply(self.text(*index)?);
             if value.trim().is_empty() {
-                return Err(Bad::row(format!("the key column {} is empty or NULL", self.name(*index))));
+                return Err(LineError::row(format!("the key column {} is empty or NULL", self.name(*index))));
             }
             entry.checks.check(value.as_bytes())?;
             if nth > 0 && value.contains(&self.separator) {
                 let (value, separator) = (quoted(value.as_bytes()), &self.separator);
-                return Err(Bad::row(format!("{value} contains {separator:?}, so joined keys may collide; pass another --key-separator")));
+                return Err(LineError::row(format!(
+                    "{value} contains {separator:?}, so joined keys may collide; pass another --key-separator"
+                )));
             }
             entry.key.extend_from_slice(if nth > 0 { self.separator.as_bytes() } else { b"" });
             entry.key.extend_from_slice(value.as_bytes());
@@ -85,7 +87,7 @@ impl Table {
         if let Some(time) = self.time.and_then(|index| fields.get(index)).filter(|time| ![&br"\N"[..], b"NULL"].contains(time)) {
             entry.time.push_str(String::from_utf8_lossy(time).trim());
         }
-        Ok(Content::Entry)
+        Ok(RecordKind::Entry)
     }
 
     pub fn warning(&self) -> Option<String> {
@@ -93,15 +95,15 @@ impl Table {
         (skipped > 0).then(|| format!("warning: rows above the header were read as a title, not as data: {skipped}"))
     }
 
-    fn check_syntax(&self) -> Result<(), Bad> {
+    fn check_syntax(&self) -> Result<(), LineError> {
         let fields = &self.fields;
         if !fields.is_well_quoted() {
-            return Err(Bad::row(format!("a quoted field has text after its closing quote; {ESCAPE_ADVICE}")));
+            return Err(LineError::row(format!("a quoted field has text after its closing quote; {ESCAPE_ADVICE}")));
         }
         // Where quoting is optional, two stray quotes would join the rows between them.
         let has_inner_tab = || fields.delimiter == b'\t' && fields.iter().any(|field| field.contains(&b'\t') && field.contains(&b'\n'));
         if fields.spans_lines && !self.is_quoting_stated && (self.escape == Some(Escape::Backslash) || has_inner_tab()) {
-            return Err(Bad::ambiguous(format!("a quoted field spans several lines; {QUOTE_ADVICE}")));
+            return Err(LineError::ambiguous(format!("a quoted field spans several lines; {QUOTE_ADVICE}")));
         }
         Ok(())
     }
@@ -117,15 +119,16 @@ impl Table {
         self.fields.iter().skip(columns).any(|field| !field.is_empty())
     }
 
-    fn text(&self, index: usize) -> Result<&str, Bad> {
+    fn text(&self, index: usize) -> Result<&str, LineError> {
         let bytes = self.fields.get(index).unwrap_or_default();
-        let text = std::str::from_utf8(bytes)
-            .map_err(|_| Bad::row(format!("column {} is not UTF-8; pass --encoding, such as --encoding windows-1252", self.name(index))))?;
+        let text = std::str::from_utf8(bytes).map_err(|_| {
+            LineError::row(format!("column {} is not UTF-8; pass --encoding, such as --encoding windows-1252", self.name(index)))
+        })?;
         if self.escape.is_none() && text.contains('\\') && may_be_escaped(bytes) {
             return Err(ambiguous_escape(bytes));
         }
         if !self.is_quoting_stated && !self.fields.is_quoting && text.len() > 1 && text.starts_with('"') && text.ends_with('"') {
-            return Err(Bad::ambiguous(format!("column {} is in quotes; {QUOTE_ADVICE}", self.name(index))));
+            return Err(LineError::ambiguous(format!("column {} is in quotes; {QUOTE_ADVICE}", self.name(index))));
         }
         Ok(text)
     }

@@ -1,4 +1,4 @@
-//! The formats that the reader accepts and rejects.
+//! Tests which input files the key reader of `dedup import` and `dedup filter` accepts, warns about and rejects.
 
 use std::io::{Cursor, Read, Write};
 
@@ -28,9 +28,9 @@ fn read_from(source: impl Read + Send + 'static, options: &str) -> Result<Vec<St
     let mut keys = Vec::new();
     while let Some(content) = reader.advance().map_err(|error| error.to_string())? {
         match content {
-            Content::Entry => keys.push(String::from_utf8_lossy(&reader.entry.key).into_owned()),
-            Content::Bad(bad) => return Err(format!("line {}: {bad}", reader.line)),
-            Content::Header | Content::Blank => {}
+            RecordKind::Entry => keys.push(String::from_utf8_lossy(&reader.entry.key).into_owned()),
+            RecordKind::Bad(bad) => return Err(format!("line {}: {bad}", reader.line)),
+            RecordKind::Header | RecordKind::Blank => {}
         }
     }
     Ok(keys)

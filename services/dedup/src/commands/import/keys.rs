@@ -1,4 +1,4 @@
-//! Parses a list or table of keys for `dedup import`. Each key becomes a `KeyRecord`, here called its row: its hash and its times.
+//! Parses a list or table of keys for `dedup import`. Each key becomes a `KeyRecord`, which holds its digest (hash) and times.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use dedup_maintenance::import::{Bytes, Chunk, LINE_BYTES_MAX, Parser};
 use dedup_maintenance::{KeyRecord, Scopes, Tier};
 
 use super::options::KeyArgs;
-use crate::reader::{Content, RECORD_BYTES_MAX, Reader, quoted};
+use crate::reader::{RECORD_BYTES_MAX, Reader, RecordKind, quoted};
 
 /// How far the clock that wrote a time may be ahead of the home's.
 const AHEAD_MS_MAX: i64 = 3_600_000;
@@ -20,10 +20,11 @@ const GROUPS_MAX: usize = 10_000;
 pub struct Keys {
     topic: String,
     args: KeyArgs,
+    /// The topics, routes and secret that turn a key into its digest.
     scopes: Scopes,
     window_ms: i64,
     /// The time on the home's clock when the import began.
-    home_ms: i64,
+    home_now_ms: i64,
 }
 
 /// One key of the file.
@@ -32,9 +33,10 @@ pub struct FileKey<'a> {
     pub key: Cow<'a, str>,
     pub group: &'a str,
     /// `None` if the key belongs to another home.
-    pub row: Option<KeyRecord>,
+    pub record: Option<KeyRecord>,
 }
 
+/// A line that gives its key as a JSON object.
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct KeyLine {
@@ -44,14 +46,14 @@ struct KeyLine {
 
 impl Parser for Keys {
     fn parse(&mut self, file: Bytes, from: u64, tier: Tier, send: &mut dyn FnMut(Chunk) -> bool) -> anyhow::Result<()> {
-        let (home_ms, mut chunk) = (self.home_ms, Chunk { end: from, ..Chunk::default() });
+        let (home_now_ms, mut chunk) = (self.home_now_ms, Chunk { end: from, ..Chunk::default() });
         let warnings = self.for_each(file, from, |_, key, position| {
             chunk.end = position;
-            match key.map(|key| key.row) {
+            match key.map(|key| key.record) {
                 None => chunk.skipped.other += 1,
                 Some(None) => chunk.skipped.foreign += 1,
-                Some(Some(row)) if row.expires_ms <= home_ms => chunk.skipped.expired += 1,
-                Some(Some(row)) => chunk.keys.push(row),
+                Some(Some(record)) if record.expires_ms <= home_now_ms => chunk.skipped.expired += 1,
+                Some(Some(record)) => chunk.keys.push(record),
             }
             !chunk.is_full(tier) || send(chunk.take())
         })?;
@@ -66,15 +68,15 @@ impl Parser for Keys {
 }
 
 impl Keys {
-    pub fn new(topic: &str, args: KeyArgs, scopes: Scopes, home_ms: i64) -> anyhow::Result<Self> {
+    pub fn new(topic: &str, args: KeyArgs, scopes: Scopes, home_now_ms: i64) -> anyhow::Result<Self> {
         let stored = scopes.topic(topic).context("--topic")?;
         if let Some(region) = args.region.as_ref().filter(|_| stored.policies.pinned_region.is_some() && !args.format.verbatim) {
             bail!("the topic is pinned, so its keys need no prefix; omit --region, or pass --verbatim if consumers also send {region}:");
         }
-        Ok(Self { topic: topic.to_owned(), window_ms: stored.window_ms, args, scopes, home_ms })
+        Ok(Self { topic: topic.to_owned(), window_ms: stored.window_ms, args, scopes, home_now_ms })
     }
 
-    /// Calls `visit` with each record after the first `from` bytes, and with the position of its end, while it returns true.
+    /// Calls `visit` with each line or table row after the first `from` bytes, and with the position of its end, while it returns true.
     /// A header or blank line has no key. Returns the warnings.
     pub fn for_each(
         &mut self,
@@ -92,9 +94,9 @@ impl Keys {
                 continue;
             }
             let key = match content {
-                Content::Entry => self.key(&args, &mut reader).with_context(|| format!("line {line}"))?,
-                Content::Header | Content::Blank => None,
-                Content::Bad(bad) => bail!("line {line}: {bad}"),
+                RecordKind::Entry => self.key(&args, &mut reader).with_context(|| format!("line {line}"))?,
+                RecordKind::Header | RecordKind::Blank => None,
+                RecordKind::Bad(bad) => bail!("line {line}: {bad}"),
             };
             if !visit(&self.scopes, key, position) {
                 break;
@@ -129,10 +131,10 @@ impl Keys {
         let group = if args.has_group_column() { &reader.entry.group } else { args.group.as_deref().unwrap_or("default") };
         let digest = self.scopes.digest(&self.topic, group, &key).with_context(|| quoted(key.as_bytes()))?;
         ensure!(self.scopes.groups(&self.topic) <= GROUPS_MAX, "there are more than {GROUPS_MAX} groups; check --group-column");
-        let Some((topic, digest)) = digest else { return Ok(Some(FileKey { key, group, row: None })) };
+        let Some((topic, digest)) = digest else { return Ok(Some(FileKey { key, group, record: None })) };
         let first_seen_ms = self.first_seen(seen_ms)?;
         let expires_ms = if self.window_ms == FOREVER_MS { FOREVER_MS } else { first_seen_ms.saturating_add(self.window_ms) };
-        let row = KeyRecord {
+        let record = KeyRecord {
             digest,
             expires_ms,
             first_seen_ms,
@@ -141,19 +143,19 @@ impl Keys {
             has_result: false,
             details: KeyDetails::default(),
         };
-        Ok(Some(FileKey { key, group, row: Some(row) }))
+        Ok(Some(FileKey { key, group, record: Some(record) }))
     }
 
     /// Rejects a time in the future, because the key would outlive its window. A time within the allowed clock skew is clamped to now.
     fn first_seen(&self, ms: Option<i64>) -> anyhow::Result<i64> {
-        let ms = ms.unwrap_or(self.home_ms);
+        let ms = ms.unwrap_or(self.home_now_ms);
         let (name, advice) = match self.args.format.selects_field() {
             true => ("the time", "check --time-zone and --time-format"),
             false => ("first_seen_ms", "it must be in milliseconds since 1970"),
         };
         ensure!(ms >= 0, "{name} is out of range; {advice}");
-        ensure!(ms <= self.home_ms + AHEAD_MS_MAX, "{name} is more than an hour in the future; {advice}");
-        Ok(ms.min(self.home_ms))
+        ensure!(ms <= self.home_now_ms + AHEAD_MS_MAX, "{name} is more than an hour in the future; {advice}");
+        Ok(ms.min(self.home_now_ms))
     }
 }
 

@@ -1,4 +1,6 @@
 //! `dedup import`: loads keys from another system, or an export, into a home.
+//!
+//! Completed keys go into one of two storage tiers: `warm`, which is ordinary Postgres rows, or `cold`, which is a compact archive.
 
 mod keys;
 mod options;
@@ -50,7 +52,7 @@ pub struct ImportArgs {
     /// Tier for completed keys. `cold` builds one archive, which takes effect when the import finishes. `warm` inserts rows, which is
     /// slower and suits up to a few million keys (default: cold, but records of a format 2 export keep their tier)
     #[arg(long, value_enum)]
-    into: Option<Into>,
+    into: Option<TargetTier>,
     /// Validate the file and show its first keys as they would be stored, without importing anything
     #[arg(long, requires = "topic")]
     dry_run: bool,
@@ -62,7 +64,7 @@ pub struct ImportArgs {
 
 /// The storage tier that receives the keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Into {
+enum TargetTier {
     Cold,
     Warm,
 }
@@ -73,21 +75,21 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<ExitCode> {
     let (mut home, scopes) = own_home::open(&args.config, args.home.as_deref()).await?;
     let (file, expects_export, encoding) = (args.file.clone(), args.topic.is_none(), args.keys.format.encoding);
     let input = spawn_blocking(move || open(&file, expects_export, encoding)).await??;
-    let tier = args.into.map(|into| if into == Into::Warm { Tier::Warm } else { Tier::Cold });
+    let tier = args.into.map(|into| if into == TargetTier::Warm { Tier::Warm } else { Tier::Cold });
     let mut report = Report::new(tier == Some(Tier::Warm), input.bytes);
     let import = Import { home: &mut home, input: &input, tier, report: &mut |event| report.event(event) };
     let summary = if let Some(topic) = &args.topic {
         check_for_keys(&import.home.home_state().await?, scopes.table())?;
-        let home_ms = import.home.connection.times().await?.now_ms;
+        let home_now_ms = import.home.connection.times().await?.now_ms;
         let dependencies = Dependencies::of_keys(scopes.topic(topic).context("--topic")?, scopes.table());
-        let keys = Keys::new(topic, args.keys.clone(), scopes, home_ms)?;
+        let keys = Keys::new(topic, args.keys.clone(), scopes, home_now_ms)?;
         if !args.keys.format.selects_field() && !args.keys.whole_lines {
             reject_table(Box::new(input.read()?), &input.name).with_context(|| input.name.clone())?;
         }
         if args.dry_run {
-            return preview::print(keys, input.read()?, topic, home_ms).map(|()| ExitCode::SUCCESS);
+            return preview::print(keys, input.read()?, topic, home_now_ms).map(|()| ExitCode::SUCCESS);
         }
-        import.keys(keys, dependencies, (topic, args.keys.group.as_deref().unwrap_or("default")), &args.keys.identity()).await?
+        import.keys(keys, dependencies, (topic, args.keys.group.as_deref().unwrap_or("default")), &args.keys.resume_signature()).await?
     } else {
         import.export(scopes).await?
     };

@@ -39,7 +39,7 @@ pub struct KeyArgs {
 impl KeyArgs {
     /// Rejects combinations that clap cannot express.
     pub fn validate(&self, has_topic: bool) -> anyhow::Result<()> {
-        ensure!(has_topic || self.identity().is_empty(), "the input format options need --topic");
+        ensure!(has_topic || self.resume_signature().is_empty(), "the input format options need --topic");
         let has_extra = self.group_column.is_some() || self.time_column.is_some();
         ensure!(self.format.selects_field() || !has_extra, "--group-column and --time-column need --key-column or --key");
         Ok(())
@@ -47,7 +47,7 @@ impl KeyArgs {
 
     /// Describes the options, except `--group`. An interrupted import resumes only with the same text. It is empty if none of them was
     /// given.
-    pub fn identity(&self) -> String {
+    pub fn resume_signature(&self) -> String {
         let describe = |args: &Self| format!("{:?}", Self { group: None, ..args.clone() });
         Some(describe(self)).filter(|text| *text != describe(&Self::default())).unwrap_or_default()
     }
@@ -88,6 +88,6 @@ mod tests {
 
     #[test]
     fn an_import_does_not_resume_with_whole_lines_toggled() {
-        assert_ne!(KeyArgs { whole_lines: true, ..KeyArgs::default() }.identity(), KeyArgs::default().identity());
+        assert_ne!(KeyArgs { whole_lines: true, ..KeyArgs::default() }.resume_signature(), KeyArgs::default().resume_signature());
     }
 }

@@ -1,4 +1,4 @@
-//! `dedup import --dry-run`.
+//! `dedup import --dry-run`: validates a file of keys, and shows what an import would store and skip.
 
 use dedup_core::FOREVER_MS;
 use dedup_maintenance::import::Bytes;
@@ -9,25 +9,25 @@ use dedup_runtime::output::{note, print_line};
 
 const SHOWN_KEYS: u64 = 10;
 
-/// Validates the whole file, and prints its first keys and the counts. `home_ms` is the current time on the home's clock.
-pub fn print(mut keys: Keys, file: Bytes, topic: &str, home_ms: i64) -> anyhow::Result<()> {
+/// Validates the whole file, and prints its first keys and the counts. `home_now_ms` is the current time on the home's clock.
+pub fn print(mut keys: Keys, file: Bytes, topic: &str, home_now_ms: i64) -> anyhow::Result<()> {
     let (mut taken, mut foreign, mut expired) = (0, 0, 0);
     let mut shown = Vec::new();
     let warnings = keys.for_each(file, 0, |scopes, key, _| {
         let Some(key) = key else { return true };
-        let is_expired = key.row.is_some_and(|row| row.expires_ms <= home_ms);
+        let is_expired = key.record.is_some_and(|record| record.expires_ms <= home_now_ms);
         if taken + foreign + expired < SHOWN_KEYS {
             let time = |ms| if ms == FOREVER_MS { None } else { time_text(ms) }.unwrap_or_else(|| "never".to_owned());
-            let times = key.row.map_or_else(
+            let times = key.record.map_or_else(
                 || "skipped: belongs to another home".to_owned(),
-                |row| {
+                |record| {
                     let end = if is_expired { "skipped: expired" } else { "expires" };
-                    format!("first seen {}  {end} {}", time(row.first_seen_ms), time(row.expires_ms))
+                    format!("first seen {}  {end} {}", time(record.first_seen_ms), time(record.expires_ms))
                 },
             );
             shown.push(format!("{:?}  group {:?}  {times}", scopes.stored_key(topic, &key.key), key.group));
         }
-        *(if key.row.is_none() {
+        *(if key.record.is_none() {
             &mut foreign
         } else if is_expired {
             &mut expired

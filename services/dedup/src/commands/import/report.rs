@@ -58,7 +58,7 @@ impl Report {
     /// still rejects requests.
     pub fn summary(&self, home: &str, summary: &Summary) -> anyhow::Result<()> {
         let Summary { keys: taken, new_keys: kept, removed, .. } = *summary;
-        let Skipped { foreign, expired: past, other, ref home_bound } = summary.skipped;
+        let Skipped { foreign, expired, other, ref home_bound } = summary.skipped;
         let took = self.began.elapsed().as_secs_f64();
         let rate = taken as f64 / took;
         let (read, new) = summary.entities;
@@ -68,9 +68,9 @@ impl Report {
         let foreign = foreign + home_bound.values().sum::<u64>();
         let lines = format!(
             "{} lines read: {taken} keys, {entities}{state}{} skipped \
-         ({foreign} for other homes, {past} expired, {other} blank or metadata)",
-            taken + read + rows + foreign + past + other,
-            foreign + past + other,
+         ({foreign} for other homes, {expired} expired, {other} blank or metadata)",
+            taken + read + rows + foreign + expired + other,
+            foreign + expired + other,
         );
         if let Some(removed) = removed {
             let own = rows.saturating_sub(restored);
@@ -90,15 +90,16 @@ impl Report {
         } else {
             format!("{home}: imported {kept} distinct keys ({taken} staged in this run) in {took:.1} s ({rate:.0} keys/s); {lines}")
         });
-        let left = |table: &str| home_bound.get(table).copied().unwrap_or_default();
-        if left("conflicts") > 0 {
-            note(&format!("{} conflicts were not imported, because the source home has a different name", left("conflicts")));
+        // `home_bound` counts, by table, the rows that were skipped because only a home of the same name may import them.
+        let left_out = |table: &str| home_bound.get(table).copied().unwrap_or_default();
+        if left_out("conflicts") > 0 {
+            note(&format!("{} conflicts were not imported, because the source home has a different name", left_out("conflicts")));
         }
         ensure!(
-            left("journal") == 0,
+            left_out("journal") == 0,
             "{} journal entries were not imported, because the source home has a different name; keep it running until its journal is \
              empty, or their keys are accepted again",
-            left("journal")
+            left_out("journal")
         );
         summary.suspended.as_ref().map_or(Ok(()), |why| bail!("{why}"))
     }

@@ -1,4 +1,4 @@
-//! The data directory: its lock, and the manifest that describes its contents.
+//! The data directory of `dedup start`: its lock, and the manifest that describes its contents.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind, Write};
@@ -37,7 +37,7 @@ pub struct StoredRegion {
     pub name: String,
     /// Reused while it is free, so that SQL callers keep their connection settings.
     pub postgres_port: Option<u16>,
-    /// Identifies the region's database. A directory of release 0.1.0 gets it at its next start.
+    /// The id that the region's database was created with. A directory of release 0.1.0 gets it at its next start.
     pub first_home_id: Option<String>,
 }
 

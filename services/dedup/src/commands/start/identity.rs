@@ -7,7 +7,7 @@ use dedup_store::{Hello, fetch_hello};
 use super::data_dir::{Manifest, NEW_DIRECTORY_WARNING, StoredRegion};
 use crate::commands::config;
 
-/// Fails unless the database is the one that the region has used before. `found` is the identity that it reports, if it has one.
+/// Fails unless the database is the one that the region has used before. `found` holds its ids, or `None` if it has no dedup schema.
 pub fn check(manifest: &Manifest, region: &StoredRegion, found: Option<&Hello>) -> anyhow::Result<()> {
     let problem = match (found, &region.first_home_id) {
         (None, _) if manifest.initialized => "has no key store that this login can read, but this data directory has used one",

@@ -1,4 +1,4 @@
-//! Decides what to run, and rejects a start that cannot work. Nothing here writes to a file or a database.
+//! Decides which servers `dedup start` runs, and rejects a start that cannot work. Nothing here writes to a file or a database.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Starts the processes of one region.
+//! Starts the processes of one region for `dedup start`: Postgres, Redis, the service and the janitor.
 
 use std::path::PathBuf;
 

@@ -32,7 +32,7 @@ pub fn running_config(data_dir: Option<PathBuf>, region: &str) -> anyhow::Result
         .map_err(|errors| anyhow!("{}: {}", path.display(), errors.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")))
 }
 
-/// The password of an existing database is never stored, so it comes from the environment.
+/// Returns the Postgres password. That of a database given by `--postgres` is never stored, so it comes from the environment.
 fn password(manifest: &Manifest) -> anyhow::Result<Option<String>> {
     if !manifest.external_postgres {
         return Ok(Some(manifest.owner_password.clone()));
@@ -41,7 +41,7 @@ fn password(manifest: &Manifest) -> anyhow::Result<Option<String>> {
     Ok(login.map(|login| login.password).filter(|password| !password.is_empty()).or_else(|| variable("PGPASSWORD")))
 }
 
-/// With `--postgres`, the default is a subdirectory for each port.
+/// Finds the default data directory in which the region is running. With `--postgres`, there is a subdirectory for each port.
 fn find_default_dir(region: &str) -> anyhow::Result<PathBuf> {
     let local = default_data_dir()?;
     let external = std::fs::read_dir(&local).into_iter().flatten().flatten().map(|entry| entry.path());

@@ -1,4 +1,4 @@
-//! Migrates the databases and creates the topic `default`.
+//! Migrates the databases of `dedup start` and creates the topic `default`.
 
 use anyhow::{Context, anyhow, ensure};
 use dedup_core::{KeyRouting, Secret};

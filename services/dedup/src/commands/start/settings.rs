@@ -1,4 +1,4 @@
-//! Generates the configuration of one region.
+//! Generates the configuration of one region for `dedup start`.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Tests that the window sends one check per key, accepts verdicts in any order, and prints in input order.
+//! Tests that the reorder buffer of `dedup filter` sends one check per key, accepts verdicts in any order, and prints in input order.
 
 use super::*;
 use crate::filter::block::Line;
@@ -10,13 +10,13 @@ fn block(first_line: u64, keys: &[&str]) -> Block {
         block.text.extend_from_slice(format!("{key}\n").as_bytes());
         block.keys.push_str(key);
         let digest = key.bytes().fold(0, |sum, byte| (sum << 8) | u128::from(byte));
-        let outcome = if key.is_empty() { Outcome::Bad(Bad::Absent) } else { Outcome::Undecided };
+        let outcome = if key.is_empty() { Outcome::Bad(LineError::Absent) } else { Outcome::Undecided };
         block.lines.push(Line { number, text_bytes: key.len() + 1, key_bytes: key.len(), digest, outcome });
     }
     block
 }
 
-fn printed(window: &mut Window, pass_bad: bool) -> String {
+fn printed(window: &mut ReorderWindow, pass_bad: bool) -> String {
     let mut all = Vec::new();
     while let Some(block) = window.pop() {
         all.extend(output(&block, pass_bad).0);
@@ -26,7 +26,7 @@ fn printed(window: &mut Window, pass_bad: bool) -> String {
 
 #[test]
 fn equal_keys_wait_for_the_earliest_and_are_its_duplicates() {
-    let mut window = Window::new(100);
+    let mut window = ReorderWindow::new(100);
     assert_eq!(window.admit(block(1, &["a", "b", "a"])), (0, vec![0, 1]));
     assert_eq!(window.admit(block(4, &["b", "c", "a"])), (1, vec![1]));
     assert_eq!(window.admit(block(7, &["a"])), (2, vec![]), "a block with nothing to check still enters the window");
@@ -41,7 +41,7 @@ fn equal_keys_wait_for_the_earliest_and_are_its_duplicates() {
 
 #[test]
 fn decided_blocks_wait_for_an_earlier_undecided_block() {
-    let mut window = Window::new(100);
+    let mut window = ReorderWindow::new(100);
     window.admit(block(1, &["x"]));
     window.admit(block(2, &["a"]));
     window.admit(block(3, &["a", "d"]));
@@ -54,21 +54,21 @@ fn decided_blocks_wait_for_an_earlier_undecided_block() {
 
 #[test]
 fn bad_lines_are_reported_in_order_including_equal_keys() {
-    let mut window = Window::new(100);
-    let rejected = Bad::Rejected("unknown-region".into());
+    let mut window = ReorderWindow::new(100);
+    let rejected = LineError::Rejected("unknown-region".into());
     window.admit(block(1, &["q", "", "k", "q"]));
     window.decide((0, 2), Outcome::First);
     window.decide((0, 0), Outcome::Bad(rejected.clone()));
     let block = window.pop().expect("all decided");
     let (text, bad_lines) = output(&block, false);
     assert_eq!(text, b"k\n");
-    assert_eq!(bad_lines, [(1, &rejected), (2, &Bad::Absent), (4, &rejected)]);
+    assert_eq!(bad_lines, [(1, &rejected), (2, &LineError::Absent), (4, &rejected)]);
     assert_eq!(output(&block, true).0, b"q\n\nk\nq\n");
 }
 
 #[test]
 fn the_window_is_bounded_by_lines_and_bytes() {
-    let mut window = Window::new(3);
+    let mut window = ReorderWindow::new(3);
     window.admit(block(1, &["a", "b"]));
     assert!(window.has_room());
     window.admit(block(3, &["a"]));
@@ -87,7 +87,7 @@ fn the_window_is_bounded_by_lines_and_bytes() {
 fn any_order_of_verdicts_prints_the_first_occurrences() {
     // Tries 400 random orders of the verdicts for the same three blocks.
     for _ in 0..400 {
-        let mut window = Window::new(100);
+        let mut window = ReorderWindow::new(100);
         let mut pending = Vec::new();
         for (first_line, keys) in [(1, ["a", "b", "c"]), (4, ["b", "d", "a"]), (7, ["e", "e", "c"])] {
             let (number, to_check) = window.admit(block(first_line, &keys));
