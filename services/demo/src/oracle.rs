@@ -31,7 +31,7 @@ struct SeenGrant {
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Findings {
     pub keys: u64,
-    /// SeenGrant attempts, each counted once.
+    /// Granted attempts, each counted once.
     pub firsts: u64,
     /// Attempts granted after an earlier owner had crashed or given up.
     pub takeovers: u64,
