@@ -1,4 +1,5 @@
-//! Claim tokens, which are all that a worker needs to complete, release or extend a claim.
+//! Claim tokens, which are all that a worker needs to complete, release or extend a claim. A worker gets one with each grant: the `first`
+//! verdict of its claim.
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use hmac::Mac;

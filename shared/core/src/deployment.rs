@@ -1,4 +1,5 @@
-//! Distinguishes a deployment from its restored copies, which have the same secret.
+//! The id of a deployment, which is all regions of one installation. It distinguishes the deployment from its restored copies, which have
+//! the same secret.
 
 use std::fmt;
 

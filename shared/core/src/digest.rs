@@ -1,4 +1,4 @@
-//! Digests, which identify a key within its topic and group.
+//! Digests: the keyed hashes that identify a key within its topic and group. Postgres and the caches store these in place of the keys.
 
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
@@ -20,10 +20,10 @@ impl DigestScope {
     /// Creates the scope of one topic and group.
     pub fn new(secret: &Secret, topic: &Topic, topic_generation: i64, group: &Group<'_>, group_generation: i64) -> Self {
         let mut mac = secret.digest_mac();
-        part(&mut mac, topic.as_str().as_bytes());
-        part(&mut mac, &topic_generation.to_be_bytes());
-        part(&mut mac, group.as_str().as_bytes());
-        part(&mut mac, &group_generation.to_be_bytes());
+        update_with_length(&mut mac, topic.as_str().as_bytes());
+        update_with_length(&mut mac, &topic_generation.to_be_bytes());
+        update_with_length(&mut mac, group.as_str().as_bytes());
+        update_with_length(&mut mac, &group_generation.to_be_bytes());
         Self(mac)
     }
 
@@ -41,13 +41,13 @@ impl DigestScope {
 
     fn of(&self, text: &str) -> Digest {
         let mut mac = self.0.clone();
-        part(&mut mac, text.as_bytes());
+        update_with_length(&mut mac, text.as_bytes());
         let out = mac.finalize().into_bytes();
         Digest(Uuid::from_bytes(out[..16].try_into().expect("16 of 32 bytes")))
     }
 }
 
-fn part(mac: &mut Hmac<Sha256>, bytes: &[u8]) {
+fn update_with_length(mac: &mut Hmac<Sha256>, bytes: &[u8]) {
     mac.update(&u16::try_from(bytes.len()).expect("every part is shorter than 64 KiB").to_be_bytes());
     mac.update(bytes);
 }

@@ -1,7 +1,7 @@
 //! Fences (fencing tokens), which increase whenever a key is granted to a new worker, and never repeat.
 
-/// An epoch (8 bits), a timeline (11 bits) and a counter (44 bits) in one positive 64-bit integer. Its fixed-width text sorts like the
-/// number, so any store can reject an older fence by comparing strings.
+/// One positive 64-bit integer that packs an epoch (8 bits, raised after a restore), the Postgres timeline (11 bits) and a counter (44
+/// bits). Its fixed-width text sorts like the number, so any store can reject an older fence by comparing strings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Fence(pub i64);
 

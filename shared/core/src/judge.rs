@@ -80,8 +80,8 @@ pub fn judge(record: &Record, terms: &RequestTerms, now_ms: i64) -> Judgement {
         return Judgement::FirstAfterWindow;
     }
     let exhausted = terms.rules.max_attempts > 0 && record.attempt >= terms.rules.max_attempts;
-    if let (Some(kept), Some(given)) = (record.fingerprint, terms.fingerprint)
-        && kept != given
+    if let (Some(stored), Some(given)) = (record.fingerprint, terms.fingerprint)
+        && stored != given
         && (terms.rules.machine || record.state != State::Released)
     {
         return Judgement::Mismatch;
@@ -89,14 +89,14 @@ pub fn judge(record: &Record, terms: &RequestTerms, now_ms: i64) -> Judgement {
     if record.state == State::Released {
         return if exhausted { Judgement::Exhausted } else { Judgement::FirstAfterRelease };
     }
-    let same = terms.request.is_some() && terms.request == record.request;
+    let is_same_request = terms.request.is_some() && terms.request == record.request;
     let lease_alive = now_ms < record.ends_ms;
     match record.state {
         // A retry of the check that created the record is `first` again. A retry of a claim that has been completed is a duplicate.
-        State::Done if same && record.one_shot && !terms.claim => Judgement::Again,
+        State::Done if is_same_request && record.one_shot && !terms.claim => Judgement::Again,
         State::Done => Judgement::Duplicate,
-        State::InProgress if same && terms.claim && lease_alive => Judgement::Again,
-        State::InProgress if same && terms.claim => Judgement::Renew,
+        State::InProgress if is_same_request && terms.claim && lease_alive => Judgement::Again,
+        State::InProgress if is_same_request && terms.claim => Judgement::Renew,
         State::InProgress if lease_alive => Judgement::InProgress,
         // The last attempt may have succeeded, so this takes precedence over the attempt limit.
         _ if terms.rules.hold => Judgement::InDoubt,

@@ -8,7 +8,7 @@ use crate::string_enum::string_enum;
 use crate::{DigestScope, Group, KeyRouting, Machine, Rules, Secret, Topic, Window};
 
 string_enum! {
-    /// When the text of a key is stored with its record, which otherwise has only the key's digest.
+    /// When the key itself is stored with its record, which otherwise has only the key's digest (its hash).
     KeepKey {
         /// While the claim is open or released.
         Open = "open",
@@ -27,7 +27,7 @@ string_enum! {
         /// Any key.
         #[default]
         Any = "any",
-        /// Only keys that the service issued for the topic.
+        /// Only issued keys: those that the service generated for the topic (`issued_key.rs`).
         Issued = "issued",
     }
 }
@@ -69,7 +69,7 @@ string_enum! {
         /// The key's home decides. While it is unreachable, the home of the region that received the request decides instead. The key's
         /// home gets those decisions later, and detects keys that both homes accepted.
         Available = "available",
-        /// The serving region's home always decides. The key's home reconciles the grants afterwards.
+        /// The home of the region that received the request always decides. The key's home gets those decisions afterwards.
         Eventual = "eventual",
     }
 }
@@ -157,7 +157,7 @@ pub struct TopicPolicy {
     /// Changes whenever anything in this home's copy changes. The home rejects requests that were prepared with another revision, and all
     /// requests while it is negative.
     pub revision: i64,
-    /// Part of every digest; raised to forget the whole topic at once.
+    /// A counter that is part of every digest. Raising it forgets the whole topic at once.
     pub generation: i64,
     /// The generation of each group. Groups whose generation was never raised are omitted.
     pub groups: BTreeMap<String, i64>,
@@ -167,7 +167,7 @@ pub struct TopicPolicy {
     pub lease_ms: i64,
     /// The longest lease that a claim may request, in ms.
     pub lease_max_ms: i64,
-    /// When the text of a key is stored.
+    /// When the key itself is stored, and not only its digest.
     pub keep_key: KeepKey,
     /// The prefix for keys that have none.
     pub default_region: Option<String>,
@@ -210,7 +210,7 @@ impl TopicPolicy {
         if self.groups.is_empty() { 0 } else { self.groups.get(group.as_str()).copied().unwrap_or(0) }
     }
 
-    /// Returns the scope that computes the digests of a group's keys.
+    /// Returns the hasher that computes the digests of a group's keys.
     pub fn scope(&self, secret: &Secret, group: &Group<'_>) -> DigestScope {
         DigestScope::new(secret, &self.topic, self.generation, group, self.group_generation(group))
     }

@@ -1,4 +1,4 @@
-//! The routing table, which maps each key prefix to the homes that own it.
+//! The routing table, which maps each key prefix to the homes that own it. If a prefix has several homes, they are its shards.
 
 mod history;
 mod home_state;

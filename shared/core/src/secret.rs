@@ -1,10 +1,10 @@
-//! The deployment's secret and the keys derived from it.
+//! The secret that all instances and homes share, and the HMAC keys derived from it.
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest as _, Sha256};
 
-/// 32 random bytes per deployment. It keys the digests, request id hashes, claim tokens and cached values, so that without it an attacker
-/// cannot guess keys offline, forge a token or write a cache entry.
+/// 32 random bytes per deployment. It keys the digests (the hashes under which message keys are stored), request id hashes, claim tokens
+/// and cached values, so that without it an attacker cannot guess keys offline, forge a token or write a cache entry.
 #[derive(Clone)]
 pub struct Secret {
     id: [u8; 8],

@@ -1,4 +1,4 @@
-//! Maps a key to one of the shards of its prefix. `dedup.shard_index` in SQL computes the same.
+//! Maps a key to one of its shards, the homes over which its prefix is spread. `dedup.shard_index` in SQL computes the same.
 
 use sha2::{Digest, Sha256};
 
@@ -13,7 +13,7 @@ pub fn shard_index(key: &str, shards: usize) -> usize {
     u32::from_be_bytes([sum[0], sum[1], sum[2], sum[3]]) as usize % shards
 }
 
-/// Returns the text between the first `{` and the next `}`, unless it is empty.
+/// Returns the text between the first `{` and the next `}`, unless it is empty. As in Redis Cluster, keys with the same tag share a shard.
 fn hash_tag(key: &str) -> Option<&str> {
     let (tag, _) = key.split_once('{')?.1.split_once('}')?;
     Some(tag).filter(|tag| !tag.is_empty())

@@ -23,7 +23,7 @@ string_enum! {
 }
 
 string_enum! {
-    /// The decision on a state machine event.
+    /// The decision on an event for an entity: one instance of a state machine, such as an order.
     EventVerdict {
         /// The event caused a transition.
         Applied = "applied",
@@ -61,13 +61,13 @@ string_enum! {
 }
 
 string_enum! {
-    /// How the verification of a key in doubt ended.
+    /// How the verification of a key in doubt ended, in which a consumer checks whether the earlier attempt had its effect.
     VerificationResult {
         /// The key is completed.
         Happened = "happened",
         /// The handler may run, unless the key has no attempts left.
         NotHappened = "not_happened",
-        /// It was released or its lease expired, so the key stays in doubt.
+        /// The verification was released or its lease expired, so the key stays in doubt.
         Failed = "failed",
     }
 }
@@ -81,7 +81,7 @@ string_enum! {
         Hot = "hot",
         /// In the home's Postgres.
         Warm = "warm",
-        /// In the home's archive.
+        /// In the home's archives, the compact form of old keys.
         Cold = "cold",
     }
 }

@@ -1,11 +1,12 @@
-//! Copies a snapshot of one home straight into others, for a move (`dedup reshard`) or a recovery.
+//! Copies a snapshot of one home (the source) straight into others (the targets). `dedup reshard` uses it to move a prefix to new homes,
+//! and `dedup recover` to refill a restored one.
 
 use futures_util::future::try_join_all;
 use uuid::Uuid;
 
 use crate::format::TableLine;
 use crate::reader::{Page, ReadScope, Record, RecordId, read};
-use crate::writer::{Changes, KeyWriter, Origin, Rows, write_rows, write_topics};
+use crate::writer::{ChangedDigests, KeySource, KeyWriter, Rows, write_rows, write_topics};
 use crate::{Error, KeyRecord, Session, Tier};
 
 /// Why a home is copied.
@@ -13,12 +14,12 @@ use crate::{Error, KeyRecord, Session, Tier};
 pub enum Purpose<'a> {
     /// The targets are new, and get the source's topics too.
     Move,
-    /// `dedup recover` refills a target that was restored from a backup older than a move. The text is that `PrefixMove` as JSON.
+    /// `dedup recover` refills a target that was restored from a backup older than a move. The string is that `PrefixMove` as JSON.
     Refill(&'a str),
 }
 
-/// Copies everything. Each target stores the archived keys like an import, whose id is `id`. `progress` receives the number of records,
-/// entities and rows so far.
+/// Copies the whole home. Each target stores the archived (old, compacted) keys as an import would, under the import id `id`. `progress`
+/// receives the number of records, state machine entities and table rows so far.
 pub async fn copy(
     source: &mut Session,
     targets: &mut [Session],
@@ -27,17 +28,19 @@ pub async fn copy(
     mut progress: impl FnMut(u64),
 ) -> Result<(), Error> {
     let mut writers = try_join_all(targets.iter().map(|target| KeyWriter::open(target, id, Tier::Cold))).await?;
-    let (mut origin, mut copied, no_changes) = (Origin::default(), 0, Changes::default());
+    let (mut key_source, mut copied, no_changes) = (KeySource::default(), 0, ChangedDigests::default());
     let mut write = async |page| {
         let (lines, archived) = match page {
             Page::Start { archived_until_ms, home, .. } => {
-                origin.seen_until_ms = archived_until_ms;
+                key_source.seen_until_ms = archived_until_ms;
                 if matches!(purpose, Purpose::Move) {
                     write_topics(targets, home.topics.get(), "[]", home.epoch).await?;
                 }
                 return Ok(());
             }
-            Page::Records(records) => (records.iter().filter_map(line).collect(), records.iter().filter_map(archived_key).collect()),
+            Page::Records(records) => {
+                (records.iter().filter_map(claims_row_line).collect(), records.iter().filter_map(archived_key).collect())
+            }
             Page::Rows(lines) | Page::Entities(lines) => (lines, Vec::new()),
         };
         let rows = match purpose {
@@ -51,10 +54,10 @@ pub async fn copy(
         Ok(())
     };
     read(source, &ReadScope::default(), &mut write).await?;
-    try_join_all(targets.iter_mut().zip(writers).map(|(target, writer)| writer.finish(target, origin))).await.map(drop)
+    try_join_all(targets.iter_mut().zip(writers).map(|(target, writer)| writer.finish(target, key_source))).await.map(drop)
 }
 
-fn line(record: &Record) -> Option<String> {
+fn claims_row_line(record: &Record) -> Option<String> {
     Some(serde_json::to_string(&TableLine { table: "claims", row: record.row? }).expect("a row can be written as JSON"))
 }
 

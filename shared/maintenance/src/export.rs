@@ -1,13 +1,15 @@
-//! Writes a snapshot of a home in the export format (`format.rs`). A full export has the whole home. That of one topic has only its
-//! completed keys.
+//! `dedup export`: writes a snapshot of a home in the export format (`format.rs`). A full export has the whole home. An export of one topic
+//! has only its completed keys.
+//!
+//! A home stores each record under a digest, the hash of its key. It has the key itself only if the topic's `keep_key` says so.
 
 use std::collections::HashMap;
 use std::io::{self, BufWriter, Write};
 use std::sync::mpsc::sync_channel;
 
 pub use crate::format::EndMarker;
-use crate::format::{Header, Id, RowKey, TableLine, VERSION, begin_line, write_details};
-use crate::reader::{KeyText, Page, Record, RecordId, RecordRow, SourceHome, read};
+use crate::format::{Header, LineId, RowKey, TableLine, VERSION, begin_line, write_details};
+use crate::reader::{OriginalKey, Page, Record, RecordId, RecordRow, SourceHome, read};
 use crate::{Error, HomeTopic, ReadScope, Scopes, Session};
 
 /// Pages that may wait for the output.
@@ -18,7 +20,7 @@ const PAGES_AHEAD: usize = 4;
 pub struct Summary {
     /// The counts in its last line.
     pub end: EndMarker,
-    /// Open, released or issued records, which the export of a single topic (format 1) omits.
+    /// Records that are not completed, which the export of a single topic (format 1) omits.
     pub unfinished: u64,
     /// Records of deleted or forgotten topics, which no request can reach.
     pub unreachable: u64,
@@ -72,7 +74,8 @@ pub async fn export<W: Write + Send + 'static>(
     encoder.finish(commit).map_err(ExportError::Output)
 }
 
-/// Fails if an export of one topic would lose keys. Such an export has only completed keys that are stored as text, not just as a digest.
+/// Fails if an export of one topic would lose keys. Such an export omits keys that are held in doubt, and those of which only the digest is
+/// stored.
 async fn check_omissions(home: &Session, scope: &ReadScope) -> Result<(), Error> {
     let Some(topic) = scope.topic else { return Ok(()) };
     let sql = "SELECT held, keeps_keys FROM dedup.export_omissions_v1($1, $2) /* dedup: export */";
@@ -148,9 +151,9 @@ impl<W: Write> Encoder<W> {
             return Ok(());
         };
         match id {
-            Id::Key { .. } => self.summary.end.keys += 1,
-            Id::Digest(RecordId::Digest(_)) => self.summary.end.digests += 1,
-            Id::Digest(RecordId::Short(_)) => self.summary.end.short_digests += 1,
+            LineId::Key { .. } => self.summary.end.keys += 1,
+            LineId::Digest(RecordId::Digest(_)) => self.summary.end.digests += 1,
+            LineId::Digest(RecordId::Short(_)) => self.summary.end.short_digests += 1,
         }
         begin_line(&mut self.out, &id, record.first_seen_ms, record.expires_ms, record.failed)?;
         if self.is_full && record.has_result {
@@ -180,26 +183,26 @@ impl<W: Write> Encoder<W> {
             self.summary.unfinished += 1;
             return Ok(());
         };
-        let key = |text: &KeyText| RowKey { topic_name: self.topics.get(&text.topic).cloned(), key: Some(text.key.clone()) };
-        let row = Row { row, key: record.text.as_ref().map(key).unwrap_or_default() };
+        let key = |stored: &OriginalKey| RowKey { topic_name: self.topics.get(&stored.topic).cloned(), key: Some(stored.key.clone()) };
+        let row = Row { row, key: record.original_key.as_ref().map(key).unwrap_or_default() };
         self.summary.end.rows += 1;
         write_line(&mut self.out, &TableLine { table: "claims", row })
     }
 }
 
 /// Names a record by its key if an import can derive the digest from that. Returns `None` if its topic was deleted or forgotten.
-fn identify<'a>(record: &'a Record, topics: &'a HashMap<i32, String>, scopes: &mut Scopes) -> Option<Id<'a>> {
-    let Some(KeyText { topic, group, key }) = &record.text else { return Some(Id::Digest(record.id)) };
+fn identify<'a>(record: &'a Record, topics: &'a HashMap<i32, String>, scopes: &mut Scopes) -> Option<LineId<'a>> {
+    let Some(OriginalKey { topic, group, key }) = &record.original_key else { return Some(LineId::Digest(record.id)) };
     let topic = topics.get(topic)?;
     // The stored key of a state machine event does not determine its digest.
     if topic.starts_with("machine/") {
-        return Some(Id::Digest(record.id));
+        return Some(LineId::Digest(record.id));
     }
     match scopes.digest(topic, group, key) {
-        // The digest includes the topic's generation, which a forget raises.
-        Ok(Some((_, digest))) => record.id.matches(&digest).then_some(Id::Key { topic, group, key }),
+        // Forgetting a topic raises its generation, a counter that is part of the digest. Its older records then no longer match.
+        Ok(Some((_, digest))) => record.id.matches(&digest).then_some(LineId::Key { topic, group, key }),
         // This configuration routes the key elsewhere, so an import would skip it.
-        Ok(None) | Err(_) => Some(Id::Digest(record.id)),
+        Ok(None) | Err(_) => Some(LineId::Digest(record.id)),
     }
 }
 

@@ -1,5 +1,8 @@
 //! The export format: one JSON object on each line. The first is a header, and the last has the counts, which reveal a truncated file. Each
 //! line between them is a completed record, an entity (one instance of a state machine) or a table row.
+//!
+//! A record is identified by its key or by its digest, the hash of that key. Archives, the compact form of old records, keep only the first
+//! 72 bits of a digest (a short digest).
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +62,7 @@ pub struct EndMarker {
     pub keys: u64,
     /// The number of records that are identified by a full digest.
     pub digests: u64,
-    /// The number of records that are identified by a short digest, the 72 bits that an archive keeps.
+    /// The number of records that are identified by a short digest.
     pub short_digests: u64,
     /// The number of state machine entities.
     #[serde(default)]
@@ -113,7 +116,7 @@ pub struct TableLine<'a, R> {
     pub row: R,
 }
 
-/// The key that a table row belongs to, if its text is kept.
+/// The key that a table row belongs to, if the home stores the key itself and not only its digest.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct RowKey {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -144,15 +147,15 @@ fn until<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
 }
 
 /// Identifies the record of a line.
-pub enum Id<'a> {
+pub enum LineId<'a> {
     Key { topic: &'a str, group: &'a str, key: &'a str },
     Digest(RecordId),
 }
 
 /// Writes the fields of a done record that both formats have, and leaves the object open.
-pub fn begin_line(out: &mut impl Write, id: &Id<'_>, first_seen_ms: i64, expires_ms: i64, failed: bool) -> io::Result<()> {
+pub fn begin_line(out: &mut impl Write, id: &LineId<'_>, first_seen_ms: i64, expires_ms: i64, failed: bool) -> io::Result<()> {
     match id {
-        Id::Key { topic, group, key } => {
+        LineId::Key { topic, group, key } => {
             out.write_all(b"{\"topic\":")?;
             serde_json::to_writer(&mut *out, topic)?;
             out.write_all(b",\"group\":")?;
@@ -160,8 +163,8 @@ pub fn begin_line(out: &mut impl Write, id: &Id<'_>, first_seen_ms: i64, expires
             out.write_all(b",\"key\":")?;
             serde_json::to_writer(&mut *out, key)?;
         }
-        Id::Digest(RecordId::Digest(digest)) => write!(out, "{{\"digest\":\"{}\"", digest.0.simple())?,
-        Id::Digest(RecordId::Short(key)) => write!(out, "{{\"digest\":\"{:.18}\"", key.lowest().0.simple().to_string())?,
+        LineId::Digest(RecordId::Digest(digest)) => write!(out, "{{\"digest\":\"{}\"", digest.0.simple())?,
+        LineId::Digest(RecordId::Short(key)) => write!(out, "{{\"digest\":\"{:.18}\"", key.lowest().0.simple().to_string())?,
     }
     write!(out, ",\"first_seen_ms\":{first_seen_ms},\"expires_ms\":")?;
     if expires_ms == FOREVER_MS {
@@ -172,7 +175,7 @@ pub fn begin_line(out: &mut impl Write, id: &Id<'_>, first_seen_ms: i64, expires
     write!(out, ",\"outcome\":\"{}\"", if failed { "failed" } else { "succeeded" })
 }
 
-/// Adds the details of an archived record to its line.
+/// Adds an archived record's fingerprint and inbox receipt to its line, if it has them.
 pub fn write_details(out: &mut impl Write, details: KeyDetails) -> io::Result<()> {
     if details.fingerprint.is_some() {
         write!(out, ",\"fingerprint\":{}", Fingerprint::to_stored(details.fingerprint))?;
@@ -202,7 +205,7 @@ pub fn without_bom(line: &[u8]) -> &[u8] {
 mod tests {
     use super::*;
 
-    fn written(id: &Id<'_>, expires_ms: i64, failed: bool) -> String {
+    fn written(id: &LineId<'_>, expires_ms: i64, failed: bool) -> String {
         let mut out = Vec::new();
         begin_line(&mut out, id, 5, expires_ms, failed).expect("writing to memory succeeds");
         String::from_utf8(out).expect("text") + "}\n"
@@ -211,15 +214,15 @@ mod tests {
     #[test]
     fn lines_round_trip() {
         let digest = Digest(Uuid::from_u128(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef));
-        let text = written(&Id::Digest(RecordId::Digest(digest)), FOREVER_MS, true);
+        let text = written(&LineId::Digest(RecordId::Digest(digest)), FOREVER_MS, true);
         let line: Line<'_> = serde_json::from_str(&text).expect("a line");
         assert_eq!((line.first_seen_ms, line.expires_ms, line.outcome), (5, FOREVER_MS, Outcome::Failed));
         assert!(matches!(line.digest.as_deref().and_then(parse_digest), Some(RecordId::Digest(read)) if read == digest));
-        let text = written(&Id::Digest(RecordId::Short(Key72::of(&digest))), 7, false);
+        let text = written(&LineId::Digest(RecordId::Short(Key72::of(&digest))), 7, false);
         let line: Line<'_> = serde_json::from_str(&text).expect("a line");
         assert_eq!((line.expires_ms, line.outcome, line.digest.as_deref()), (7, Outcome::Succeeded, Some("0123456789abcdef01")));
         assert!(matches!(line.digest.as_deref().and_then(parse_digest), Some(RecordId::Short(read)) if read == Key72::of(&digest)));
-        let text = written(&Id::Key { topic: "t", group: "\u{e4} \"", key: "eu:\\\u{2028}" }, 7, false);
+        let text = written(&LineId::Key { topic: "t", group: "\u{e4} \"", key: "eu:\\\u{2028}" }, 7, false);
         let line: Line<'_> = serde_json::from_str(&text).expect("a line");
         assert_eq!((line.group.as_deref(), line.key.as_deref()), (Some("\u{e4} \""), Some("eu:\\\u{2028}")));
         assert_eq!(text.lines().count(), 1);

@@ -1,4 +1,5 @@
-//! Routes and hashes the keys of an import or export, as the service would. A scope is the hash state for one topic and group.
+//! Routes the keys of an import or export, and computes their digests (the hashes under which they are stored), as the service would. A
+//! scope is the hash state for one topic and group.
 
 use std::collections::BTreeMap;
 
@@ -67,12 +68,12 @@ impl Scopes {
         self.topics.get(topic).map(|(known, _)| known.generation == generation && same_groups(known))
     }
 
-    /// Whether a stored key or entity name belongs to this home. It may have any length.
+    /// Whether a stored key, or the name of a state machine entity, belongs to this home. It may have any length.
     pub fn owns(&self, topic: &HomeTopic, key: &str) -> bool {
         self.table.home_of_key(prefix_of(topic, key), key) == Ok(self.id)
     }
 
-    /// Whether the key of a listed claim may belong to this home. The key of a state machine event does not determine its shard.
+    /// Whether the key of an exported claim may belong to this home. The key of a state machine event does not determine its shard.
     pub fn may_own_claim(&self, topic: &HomeTopic, key: &str) -> bool {
         let shares_prefix = || self.table.homes_of(prefix_of(topic, key)).is_ok_and(|homes| homes.contains(&self.id));
         self.owns(topic, key) || topic.policies.machine.is_some() && shares_prefix()

@@ -66,7 +66,7 @@ impl Session {
         }
     }
 
-    /// Returns the home's prefixes, moves and copy of the ownership map.
+    /// Returns the home's prefixes, its moves, and its copy of the ownership map, which has each prefix's homes and each home's progress.
     pub async fn home_state(&self) -> Result<HomeState, Error> {
         Ok(read_state(self.client()).await?.state)
     }
@@ -94,7 +94,7 @@ impl Session {
         }
     }
 
-    /// Excludes moves until the connection closes. An import creates an archive, which a running move would not copy.
+    /// Excludes moves until the connection closes. An import creates an archive of keys, which a running move would not copy.
     pub(crate) async fn exclude_reshard(&self) -> Result<(), Error> {
         self.connection.verify_schema().await?;
         let sql = format!("SELECT pg_try_advisory_lock_shared({}) AND NOT dedup.is_moving_v1() /* dedup: import */", AdvisoryLock::Move);

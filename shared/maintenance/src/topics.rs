@@ -14,7 +14,7 @@ pub struct HomeTopic {
     pub id: i32,
     /// Its name.
     pub name: String,
-    /// A counter that is part of every key's digest. Raising it forgets the whole topic.
+    /// A counter that is hashed with every key. Raising it forgets the whole topic.
     pub generation: i64,
     /// The generations of the groups that have been forgotten.
     pub groups: BTreeMap<String, i64>,
@@ -57,6 +57,7 @@ pub struct TopicRouting {
     policies: Pin,
 }
 
+/// The only policy that names a prefix.
 #[derive(Debug, serde::Deserialize)]
 struct Pin {
     pinned_region: Option<String>,

@@ -31,7 +31,7 @@ pub struct TlsError {
 #[derive(Debug)]
 pub struct Certificates {
     config: TlsConfig,
-    current: RwLock<Material>,
+    current: RwLock<ParsedFiles>,
     /// The contents of the files at the last check, even if they were invalid.
     seen: Mutex<Option<Files>>,
 }
@@ -47,11 +47,11 @@ impl std::fmt::Debug for Files {
 }
 
 #[derive(Clone, Debug)]
-struct Material {
+struct ParsedFiles {
     key: Arc<CertifiedKey>,
     not_after: Duration,
     /// Verifies client certificates.
-    callers: Option<Arc<dyn ClientCertVerifier>>,
+    client_verifier: Option<Arc<dyn ClientCertVerifier>>,
 }
 
 impl Certificates {
@@ -61,8 +61,8 @@ impl Certificates {
     /// A file is missing or invalid, or the key does not match the certificate.
     pub fn read(config: &TlsConfig) -> Result<Arc<Self>, TlsError> {
         let files = Files::read(config)?;
-        let material = files.material(config)?;
-        Ok(Arc::new(Self { config: config.clone(), current: RwLock::new(material), seen: Mutex::new(Some(files)) }))
+        let parsed_files = files.parse(config)?;
+        Ok(Arc::new(Self { config: config.clone(), current: RwLock::new(parsed_files), seen: Mutex::new(Some(files)) }))
     }
 
     /// Reloads the files if they have changed, and returns whether it did.
@@ -77,9 +77,9 @@ impl Certificates {
             Ok(files) => files,
             Err(error) => return if seen.take().is_some() { Err(error) } else { Ok(false) },
         };
-        let material = files.material(&self.config);
+        let parsed_files = files.parse(&self.config);
         *seen = Some(files);
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = material?;
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = parsed_files?;
         Ok(true)
     }
 
@@ -89,7 +89,7 @@ impl Certificates {
         let builder = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("the provider supports the default protocol versions");
-        let current = Arc::new(Current(Arc::clone(self)));
+        let current = Arc::new(CurrentCertificates(Arc::clone(self)));
         if self.config.client_ca.is_none() {
             return builder.with_no_client_auth().with_cert_resolver(current);
         }
@@ -112,7 +112,7 @@ impl Certificates {
         self.not_after().saturating_sub(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
     }
 
-    fn current(&self) -> Material {
+    fn current(&self) -> ParsedFiles {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
@@ -123,7 +123,7 @@ impl Files {
         [&config.certificate, &config.key].into_iter().chain(&config.client_ca).map(read).collect::<Result<_, _>>().map(Self)
     }
 
-    fn material(&self, config: &TlsConfig) -> Result<Material, TlsError> {
+    fn parse(&self, config: &TlsConfig) -> Result<ParsedFiles, TlsError> {
         let chain = certificates(&self.0[0], &config.certificate)?;
         let not_after = Certificate::from_der(&chain[0])
             .map_err(|error| file_error(&config.certificate, format!("invalid certificate: {error}")))?
@@ -137,11 +137,11 @@ impl Files {
         let key = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| {
             file_error(&config.key, format!("private key does not match the certificate or has an unsupported type: {error}"))
         })?;
-        let callers = match (&config.client_ca, self.0.get(2)) {
+        let client_verifier = match (&config.client_ca, self.0.get(2)) {
             (Some(path), Some(pem)) => Some(verifier(certificates(pem, path)?, path)?),
             _ => None,
         };
-        Ok(Material { key: Arc::new(key), not_after, callers })
+        Ok(ParsedFiles { key: Arc::new(key), not_after, client_verifier })
     }
 }
 
@@ -182,21 +182,21 @@ pub fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
 
 /// Supplies the current certificate and client verifier to each handshake.
 #[derive(Debug)]
-struct Current(Arc<Certificates>);
+struct CurrentCertificates(Arc<Certificates>);
 
-impl ResolvesServerCert for Current {
+impl ResolvesServerCert for CurrentCertificates {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.0.current().key)
     }
 }
 
-impl Current {
-    fn callers(&self) -> Arc<dyn ClientCertVerifier> {
-        self.0.current().callers.expect("the verifier is installed only with client CAs")
+impl CurrentCertificates {
+    fn client_verifier(&self) -> Arc<dyn ClientCertVerifier> {
+        self.0.current().client_verifier.expect("the verifier is installed only with client CAs")
     }
 }
 
-impl ClientCertVerifier for Current {
+impl ClientCertVerifier for CurrentCertificates {
     fn client_auth_mandatory(&self) -> bool {
         false
     }
@@ -212,7 +212,7 @@ impl ClientCertVerifier for Current {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        self.callers().verify_client_cert(end_entity, intermediates, now)
+        self.client_verifier().verify_client_cert(end_entity, intermediates, now)
     }
 
     fn verify_tls12_signature(
@@ -221,7 +221,7 @@ impl ClientCertVerifier for Current {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.callers().verify_tls12_signature(message, cert, dss)
+        self.client_verifier().verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -230,10 +230,10 @@ impl ClientCertVerifier for Current {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.callers().verify_tls13_signature(message, cert, dss)
+        self.client_verifier().verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.callers().supported_verify_schemes()
+        self.client_verifier().supported_verify_schemes()
     }
 }

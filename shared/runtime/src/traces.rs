@@ -103,17 +103,17 @@ impl Inner {
 
 /// Returns the `traceparent` header that continues this context's trace.
 pub fn traceparent(cx: &Context) -> Option<String> {
-    struct One(Option<String>);
-    impl Injector for One {
+    struct TraceparentHeader(Option<String>);
+    impl Injector for TraceparentHeader {
         fn set(&mut self, key: &str, value: String) {
             if key == "traceparent" {
                 self.0 = Some(value);
             }
         }
     }
-    let mut one = One(None);
-    TraceContextPropagator::new().inject_context(cx, &mut one);
-    one.0
+    let mut header = TraceparentHeader(None);
+    TraceContextPropagator::new().inject_context(cx, &mut header);
+    header.0
 }
 
 /// Sets attributes on the current context's span.

@@ -16,7 +16,7 @@ use crate::{Error, Options, Postgres};
 /// Bounds the memory and temporary files that idle servers use.
 const IDLE_HOMES_MAX: usize = 12;
 
-/// The oldest first.
+/// The sets of homes that no test is using, oldest first.
 static IDLE: Mutex<VecDeque<(Loan, Vec<Postgres>)>> = Mutex::new(VecDeque::new());
 
 /// The options that `dedup migrate` stores in the homes.
@@ -51,10 +51,13 @@ impl Topology {
 pub(crate) struct Loan {
     pub(crate) secret_hex: String,
     topology: Topology,
-    /// This watchdog owns the servers, so that they outlive the testbed.
+    /// The cleanup process (`watchdog.rs`) that owns the servers. It is separate from that of the testbed, so that they outlive the
+    /// testbed.
     watchdog: Arc<Watchdog>,
-    /// The watchdog's count when the homes were new. A higher count shows that a test has restarted one, or made a backup or standby.
+    /// How many processes the watchdog had registered when the homes were new. A higher count shows that a test has restarted one, or made
+    /// a backup or standby.
     processes_started: usize,
+    /// The saved state to which each home is reset for its next borrower.
     baselines: Vec<Baseline>,
     /// A test with two deployments relies on their different secrets, so it never gets the same homes twice.
     borrowers: Vec<ThreadId>,

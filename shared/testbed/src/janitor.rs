@@ -1,4 +1,4 @@
-//! One `dedup janitor` process.
+//! Runs one `dedup janitor` process for a test, which can stop it or make it crash at a named step (a failpoint).
 
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::{self, Home, Instance};
-use crate::process::Spec;
-use crate::slot::Slot;
-use crate::watchdog::{Kind, Watchdog};
+use crate::process::CommandSpec;
+use crate::slot::ProcessSlot;
+use crate::watchdog::{ProcessKind, Watchdog};
 use crate::{Error, Options, user};
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -17,7 +17,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A janitor process. Its configuration and log file persist across restarts.
 #[derive(Debug)]
 pub struct Janitor {
-    slot: Slot,
+    slot: ProcessSlot,
     program: PathBuf,
     env: Vec<(String, String)>,
     config: PathBuf,
@@ -69,7 +69,7 @@ impl Janitor {
         let instance = Instance { region: options.region_of(region).into(), name: name.clone(), redis: None };
         let text = config::text(&instance, 0, homes, &options.extra_config, &options.extra_tables);
         let new = Self {
-            slot: Slot::new(&name, watchdog),
+            slot: ProcessSlot::new(&name, watchdog),
             program: options.dedup_bin.clone(),
             env,
             config: file("toml"),
@@ -86,9 +86,9 @@ impl Janitor {
     /// # Errors
     /// If it fails to start. The error includes the end of its log.
     pub async fn start(&self) -> Result<(), Error> {
-        let spec = Spec {
+        let spec = CommandSpec {
             name: self.slot.name().into(),
-            kind: Kind::Service,
+            kind: ProcessKind::Service,
             program: self.program.clone(),
             args: vec!["janitor".into(), "--config".into(), self.config.clone().into()],
             env: self.env.clone(),
@@ -170,7 +170,7 @@ impl Janitor {
         self.slot.pid()
     }
 
-    pub(crate) fn slot(&self) -> &Slot {
+    pub(crate) fn slot(&self) -> &ProcessSlot {
         &self.slot
     }
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use crate::process::{Spec, run_tool};
-use crate::slot::Slot;
+use crate::process::{CommandSpec, run_tool};
+use crate::slot::ProcessSlot;
 use crate::template::Template;
 use crate::user::{self, User};
-use crate::watchdog::{Kind, Watchdog};
+use crate::watchdog::{ProcessKind, Watchdog};
 use crate::{Error, Postgres, ports, proc, programs, wait_until};
 
 /// The tests run the sample configuration that operators copy.
@@ -26,16 +26,16 @@ const TOOL_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct Patroni {
     agents: Vec<Agent>,
-    etcd: Slot,
-    haproxy: Slot,
+    etcd: ProcessSlot,
+    haproxy: ProcessSlot,
     haproxy_port: u16,
 }
 
 /// Patroni on one node.
 #[derive(Debug)]
 struct Agent {
-    slot: Slot,
-    spec: Spec,
+    slot: ProcessSlot,
+    spec: CommandSpec,
     data: PathBuf,
     config: PathBuf,
 }
@@ -89,16 +89,16 @@ impl Patroni {
                 );
             let config = node_dir.join("patroni.yml");
             user::private_file(&config, &text, user)?;
-            let spec = Spec {
+            let spec = CommandSpec {
                 name: format!("Patroni of {region}, node {n}"),
-                kind: Kind::Service,
+                kind: ProcessKind::Service,
                 program: programs::installed("patroni")?,
                 args: vec![config.clone().into()],
                 env: Vec::new(),
                 user,
                 log: dir.join(format!("patroni-{n}.log")),
             };
-            let agent = Agent { slot: Slot::new(&spec.name, watchdog), spec, data: node_dir.join("postgres"), config };
+            let agent = Agent { slot: ProcessSlot::new(&spec.name, watchdog), spec, data: node_dir.join("postgres"), config };
             let node = Postgres::managed(&format!("{region}, node {n}"), &node_dir, port, &password, watchdog)?;
             agent.slot.launch(&agent.spec).await?;
             agents.push(agent);
@@ -109,16 +109,16 @@ impl Patroni {
         }
         let config = dir.join("haproxy.cfg");
         user::private_file(&config, &haproxy_config, user)?;
-        let spec = Spec {
+        let spec = CommandSpec {
             name: format!("HAProxy of {region}"),
-            kind: Kind::Service,
+            kind: ProcessKind::Service,
             program: programs::installed("haproxy")?,
             args: vec!["-db".into(), "-f".into(), config.into()],
             env: Vec::new(),
             user,
             log: dir.join("haproxy.log"),
         };
-        let haproxy = Slot::new(&spec.name, watchdog);
+        let haproxy = ProcessSlot::new(&spec.name, watchdog);
         haproxy.launch(&spec).await?;
         haproxy.until_ready(&spec, START_TIMEOUT, || listens(haproxy_port)).await?;
         let new = Self { agents, etcd, haproxy, haproxy_port };
@@ -158,9 +158,9 @@ impl Patroni {
         let agent = &self.agents[from];
         let name = |n: usize| format!("pg{}", n + 1);
         let options = ["switchover", "--master", &name(from), "--candidate", &name(to), "--force"].map(Into::into);
-        let spec = Spec {
+        let spec = CommandSpec {
             name: "patronictl switchover".into(),
-            kind: Kind::Tool,
+            kind: ProcessKind::Tool,
             program: programs::installed("patronictl")?,
             args: ["-c".into(), agent.config.clone().into()].into_iter().chain(options).collect(),
             env: vec![("LC_ALL".into(), "C.UTF-8".into())],
@@ -193,7 +193,7 @@ impl Patroni {
         agent.slot.launch(&agent.spec).await.map(drop)
     }
 
-    pub(crate) fn slots(&self) -> impl Iterator<Item = &Slot> {
+    pub(crate) fn slots(&self) -> impl Iterator<Item = &ProcessSlot> {
         self.agents.iter().map(|agent| &agent.slot).chain([&self.etcd, &self.haproxy])
     }
 }
@@ -204,7 +204,7 @@ fn etcd(
     [port, peer_port]: [u16; 2],
     user: Option<User>,
     watchdog: &Arc<Watchdog>,
-) -> Result<(Slot, Spec), Error> {
+) -> Result<(ProcessSlot, CommandSpec), Error> {
     let data = dir.join("etcd");
     user::private_dir(&data, user)?;
     let (client, peer) = (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{peer_port}"));
@@ -218,17 +218,17 @@ fn etcd(
     ];
     let mut args: Vec<std::ffi::OsString> = options.iter().flat_map(|(name, value)| [name.into(), value.into()]).collect();
     args.extend(["--data-dir".into(), data.into()]);
-    let spec = Spec {
+    let spec = CommandSpec {
         name: format!("etcd of {region}"),
         // The watchdog stops this kind after the services, so Patroni can still reach etcd while it shuts down.
-        kind: Kind::Redis,
+        kind: ProcessKind::Redis,
         program: programs::installed("etcd")?,
         args,
         env: Vec::new(),
         user,
         log: dir.join("etcd.log"),
     };
-    Ok((Slot::new(&spec.name, watchdog), spec))
+    Ok((ProcessSlot::new(&spec.name, watchdog), spec))
 }
 
 async fn listens(port: u16) -> Result<(), String> {

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use crate::process::Spec;
-use crate::slot::Slot;
+use crate::process::CommandSpec;
+use crate::slot::ProcessSlot;
 use crate::user;
-use crate::watchdog::{Kind, Watchdog};
+use crate::watchdog::{ProcessKind, Watchdog};
 use crate::{Error, ports, programs};
 
 /// The tests run the sample configuration that operators copy.
@@ -32,7 +32,7 @@ pub enum Pooling {
 /// A running PgBouncer.
 #[derive(Debug)]
 pub(crate) struct Pooler {
-    pub(crate) slot: Slot,
+    pub(crate) slot: ProcessSlot,
     pub(crate) port: u16,
 }
 
@@ -66,16 +66,16 @@ impl Pooler {
                 .replace("pool_mode = transaction", &format!("pool_mode = {mode}"))
                 .replace("default_pool_size = 20", &format!("default_pool_size = {connections}"));
             user::private_file(&config, &text, user)?;
-            let spec = Spec {
+            let spec = CommandSpec {
                 name: format!("PgBouncer of {region}"),
-                kind: Kind::Service,
+                kind: ProcessKind::Service,
                 program: programs::installed("pgbouncer")?,
                 args: vec![config.clone().into()],
                 env: Vec::new(),
                 user,
                 log: dir.join("pgbouncer.log"),
             };
-            let slot = Slot::new(&spec.name, watchdog);
+            let slot = ProcessSlot::new(&spec.name, watchdog);
             slot.launch(&spec).await?;
             let listens = || async { TcpStream::connect(("127.0.0.1", port)).await.map(drop).map_err(|e| e.to_string()) };
             slot.until_ready(&spec, START_TIMEOUT, listens).await?;

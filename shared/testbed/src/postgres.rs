@@ -1,4 +1,4 @@
-//! The Postgres of one region.
+//! Runs one Postgres server of a testbed: a home or one of its standbys. The submodules add backups, failovers and faults.
 
 mod backup;
 mod baseline;
@@ -18,12 +18,12 @@ use std::time::{Duration, Instant};
 use tokio_postgres::{Client, NoTls};
 
 use crate::pooler::Pooler;
-use crate::process::Spec;
+use crate::process::CommandSpec;
 use crate::schema_template::SchemaTemplate;
-use crate::slot::{POLL, Slot};
+use crate::slot::{POLL, ProcessSlot};
 use crate::template::Template;
 use crate::user::User;
-use crate::watchdog::{Kind, Watchdog};
+use crate::watchdog::{ProcessKind, Watchdog};
 use crate::{Error, Options, ports, programs};
 
 pub(crate) use baseline::Baseline;
@@ -38,7 +38,7 @@ const STALE_LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 /// A private cluster with the database `dedup`. Its port and data persist across restarts.
 #[derive(Debug)]
 pub struct Postgres {
-    slot: Slot,
+    slot: ProcessSlot,
     program: PathBuf,
     port: AtomicU16,
     data: PathBuf,
@@ -81,7 +81,7 @@ impl Postgres {
             None => None,
         };
         let mut new = Self {
-            slot: Slot::new(&format!("Postgres of {region}"), watchdog),
+            slot: ProcessSlot::new(&format!("Postgres of {region}"), watchdog),
             program,
             port: AtomicU16::new(0),
             data,
@@ -198,18 +198,18 @@ impl Postgres {
         }
     }
 
-    pub(crate) fn slot(&self) -> &Slot {
+    pub(crate) fn slot(&self) -> &ProcessSlot {
         &self.slot
     }
 
-    pub(crate) fn pooler_slot(&self) -> Option<&Slot> {
+    pub(crate) fn pooler_slot(&self) -> Option<&ProcessSlot> {
         self.pooler.as_ref().map(|pooler| &pooler.slot)
     }
 
-    fn spec(&self) -> Spec {
-        let spec = Spec {
+    fn spec(&self) -> CommandSpec {
+        let spec = CommandSpec {
             name: self.slot.name().into(),
-            kind: Kind::Postgres,
+            kind: ProcessKind::Postgres,
             program: self.program.clone(),
             args: vec!["-D".into(), self.data.clone().into(), "-p".into(), self.port().to_string().into()],
             env: Vec::new(),

@@ -1,4 +1,4 @@
-//! Spawns processes under the watchdog, so that none can be leaked.
+//! Spawns processes and registers them with the watchdog, the helper that stops them when this process exits, so that none can be leaked.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
 use crate::user::User;
-use crate::watchdog::{Kind, Watchdog};
+use crate::watchdog::{ProcessKind, Watchdog};
 use crate::{Error, proc};
 
 /// Waits for a line on stdin before it executes the program. If this process dies before registering the child with the
@@ -20,9 +20,10 @@ const GATE: &str = "read -r go && exec env --default-signal \"$@\" </dev/null";
 
 /// A command to run.
 #[derive(Debug, Clone)]
-pub(crate) struct Spec {
+pub(crate) struct CommandSpec {
     pub(crate) name: String,
-    pub(crate) kind: Kind,
+    /// Tells the watchdog how to stop it.
+    pub(crate) kind: ProcessKind,
     pub(crate) program: PathBuf,
     pub(crate) args: Vec<OsString>,
     pub(crate) env: Vec<(String, String)>,
@@ -31,7 +32,7 @@ pub(crate) struct Spec {
     pub(crate) log: PathBuf,
 }
 
-impl Spec {
+impl CommandSpec {
     /// Wraps the command so that it runs in a namespace (`-m` or `-n`) of the process `holder`.
     pub(crate) fn inside(self, holder: u32, which: &str) -> Self {
         let mut args = vec!["-t".into(), holder.to_string().into(), which.into()];
@@ -53,7 +54,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    pub(crate) async fn spawn(watchdog: &Arc<Watchdog>, spec: &Spec) -> Result<Self, Error> {
+    pub(crate) async fn spawn(watchdog: &Arc<Watchdog>, spec: &CommandSpec) -> Result<Self, Error> {
         let failed = || format!("start {}", spec.name);
         let log = open_log(&spec.log)?;
         let mut command = Command::new("/bin/sh");
@@ -112,7 +113,7 @@ impl Process {
 }
 
 /// Runs a helper program to completion, or kills it after `timeout`.
-pub(crate) async fn run_tool(watchdog: &Arc<Watchdog>, spec: &Spec, timeout: Duration) -> Result<(), Error> {
+pub(crate) async fn run_tool(watchdog: &Arc<Watchdog>, spec: &CommandSpec, timeout: Duration) -> Result<(), Error> {
     let mut process = Process::spawn(watchdog, spec).await?;
     let why = match tokio::time::timeout(timeout, process.wait()).await {
         Ok(status) => match status? {

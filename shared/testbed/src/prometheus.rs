@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::process::Spec;
-use crate::slot::Slot;
-use crate::watchdog::{Kind, Watchdog};
+use crate::process::CommandSpec;
+use crate::slot::ProcessSlot;
+use crate::watchdog::{ProcessKind, Watchdog};
 use crate::{Error, Region, ports, programs};
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -19,7 +19,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// A Prometheus server with its data in the testbed's directory.
 #[derive(Debug)]
 pub struct Prometheus {
-    slot: Slot,
+    slot: ProcessSlot,
     program: PathBuf,
     port: AtomicU16,
     dir: PathBuf,
@@ -50,7 +50,7 @@ impl Prometheus {
     ) -> Result<Self, Error> {
         let dir = dir.join("prometheus");
         std::fs::create_dir(&dir).map_err(Error::io(format!("create the directory {}", dir.display())))?;
-        let new = Self { slot: Slot::new("Prometheus", watchdog), program: programs::prometheus()?, port: AtomicU16::new(0), dir };
+        let new = Self { slot: ProcessSlot::new("Prometheus", watchdog), program: programs::prometheus()?, port: AtomicU16::new(0), dir };
         for rules in rules {
             new.write(rules.name, rules.text)?;
         }
@@ -69,7 +69,7 @@ impl Prometheus {
         format!("http://127.0.0.1:{}", self.port.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn slot(&self) -> &Slot {
+    pub(crate) fn slot(&self) -> &ProcessSlot {
         &self.slot
     }
 
@@ -80,9 +80,9 @@ impl Prometheus {
 
     async fn launch(&self) -> Result<(), Error> {
         let flag = |name: &str, value: String| format!("--{name}={value}").into();
-        let spec = Spec {
+        let spec = CommandSpec {
             name: self.slot.name().into(),
-            kind: Kind::Service,
+            kind: ProcessKind::Service,
             program: self.program.clone(),
             args: vec![
                 flag("config.file", self.dir.join("prometheus.yml").display().to_string()),

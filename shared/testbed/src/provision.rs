@@ -1,4 +1,4 @@
-//! Provisions a region: starts its stores, migrates its home and starts its instances.
+//! Provisions a region of a testbed: starts its Postgres and Redis (the stores), migrates its home and starts its instances.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures_util::future::{try_join, try_join_all};
 
 use crate::config::{self, Home, Instance};
-use crate::process::{Spec, run_tool};
+use crate::process::{CommandSpec, run_tool};
 use crate::redis::RedisServers;
 use crate::schema_template::SchemaTemplate;
-use crate::watchdog::{Kind, Watchdog};
+use crate::watchdog::{ProcessKind, Watchdog};
 use crate::{Error, Janitor, Options, Patroni, Postgres, Redis, RedisKind, Region, Service, user};
 
 const MIGRATE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -44,11 +44,9 @@ pub(crate) fn homes(regions: &[Region], options: &Options) -> Vec<Home> {
 /// Where a region's Postgres comes from.
 #[derive(Debug)]
 pub(crate) enum HomeSource<'a> {
-    /// A new server, in the directory of the watchdog that owns it.
-    New {
-        schema: Option<&'a SchemaTemplate>,
-        owner: &'a Arc<Watchdog>,
-    },
+    /// A new server, in the directory of the watchdog (cleanup process) that will stop it.
+    New { schema: Option<&'a SchemaTemplate>, owner: &'a Arc<Watchdog> },
+    /// A running server from `home_pool.rs`.
     Borrowed(Box<Postgres>),
 }
 
@@ -148,9 +146,9 @@ impl Deployment<'_> {
             // A copy is an existing home, so adding a sharded prefix to it needs confirmation.
             args.extend(["--new-prefix".into(), instance.region.into()]);
         }
-        let spec = Spec {
+        let spec = CommandSpec {
             name: format!("dedup migrate of {}", region.name),
-            kind: Kind::Tool,
+            kind: ProcessKind::Tool,
             program: options.dedup_bin.clone(),
             args,
             env,

@@ -14,7 +14,7 @@ const REMOVE_IDENTITY: &str = "
     DROP TABLE dedup.claims_s1, dedup.claims_s2, dedup.results_s1, dedup.results_s2;
     TRUNCATE dedup.home, dedup.heartbeat, dedup.layout, dedup.ownership, dedup.segments";
 
-/// A stopped cluster with the roles, tables and functions of a home, but no name, secret or segments.
+/// A stopped cluster with the roles, tables and functions of a home, but no name, secret or partitions (`dedup.segments`).
 #[derive(Debug)]
 pub(crate) struct SchemaTemplate {
     pub(crate) data: PathBuf,
@@ -49,7 +49,8 @@ impl SchemaTemplate {
         Ok(Self { data, version: home.get(0), min_client: home.get(1), functions_digest: home.get(2) })
     }
 
-    /// Gives a running copy the identity of `home`. `dedup migrate` then only adds its prefixes and the ownership map.
+    /// Gives a running copy the identity of `home`. `dedup migrate` then only adds its prefixes, and the record of which homes own each
+    /// prefix.
     pub(crate) async fn initialize(&self, copy: &Postgres, home: &Home, secret_hex: &str) -> Result<(), Error> {
         let Self { version, min_client, functions_digest, .. } = self;
         let owner = copy.connect("dedup_owner").await;

@@ -1,4 +1,4 @@
-//! One `dedup serve` process.
+//! Runs one `dedup serve` process (an instance) for a test, which can kill, freeze and restart it.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
@@ -10,9 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::config::{self, Home, Instance};
-use crate::process::Spec;
-use crate::slot::Slot;
-use crate::watchdog::{Kind, Watchdog};
+use crate::process::CommandSpec;
+use crate::slot::ProcessSlot;
+use crate::watchdog::{ProcessKind, Watchdog};
 use crate::{Error, Options, ports, user};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -21,7 +21,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A service instance. Its port, configuration and log file persist across restarts.
 #[derive(Debug)]
 pub struct Service {
-    slot: Slot,
+    slot: ProcessSlot,
     port: AtomicU16,
     program: PathBuf,
     env: Vec<(String, String)>,
@@ -41,7 +41,7 @@ impl Service {
     ) -> Result<Self, Error> {
         let file = |suffix: &str| dir.join(format!("{}.{suffix}", instance.name));
         let new = Self {
-            slot: Slot::new(&instance.name, watchdog),
+            slot: ProcessSlot::new(&instance.name, watchdog),
             port: AtomicU16::new(0),
             program: options.dedup_bin.clone(),
             env,
@@ -124,9 +124,9 @@ impl Service {
     /// # Errors
     /// If it fails to start. The error includes the end of its log.
     pub async fn start(&self) -> Result<(), Error> {
-        let spec = Spec {
+        let spec = CommandSpec {
             name: self.name().into(),
-            kind: Kind::Service,
+            kind: ProcessKind::Service,
             program: self.program.clone(),
             args: vec![
                 "serve".into(),
@@ -161,7 +161,7 @@ impl Service {
         self.slot.signal("CONT").await;
     }
 
-    pub(crate) fn slot(&self) -> &Slot {
+    pub(crate) fn slot(&self) -> &ProcessSlot {
         &self.slot
     }
 

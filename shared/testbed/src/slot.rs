@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
 
-use crate::process::{Process, Spec};
+use crate::process::{CommandSpec, Process};
 use crate::watchdog::Watchdog;
 use crate::{Error, proc};
 
@@ -15,7 +15,7 @@ use crate::{Error, proc};
 pub(crate) const POLL: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
-pub(crate) struct Slot {
+pub(crate) struct ProcessSlot {
     name: String,
     watchdog: Arc<Watchdog>,
     process: Mutex<Option<Process>>,
@@ -23,7 +23,7 @@ pub(crate) struct Slot {
     pid: AtomicU32,
 }
 
-impl Slot {
+impl ProcessSlot {
     pub(crate) fn new(name: &str, watchdog: &Arc<Watchdog>) -> Self {
         Self { name: name.into(), watchdog: Arc::clone(watchdog), process: Mutex::new(None), pid: AtomicU32::new(0) }
     }
@@ -41,7 +41,7 @@ impl Slot {
     }
 
     /// Starts the process unless one is running. Returns whether it started one.
-    pub(crate) async fn launch(&self, spec: &Spec) -> Result<bool, Error> {
+    pub(crate) async fn launch(&self, spec: &CommandSpec) -> Result<bool, Error> {
         let mut slot = self.process.lock().await;
         if let Some(process) = slot.as_mut()
             && process.exit_status()?.is_none()
@@ -63,7 +63,7 @@ impl Slot {
     }
 
     /// Polls `probe` until it succeeds. If the process exits or the timeout passes, the error includes the end of the log.
-    pub(crate) async fn until_ready<Fut>(&self, spec: &Spec, timeout: Duration, probe: impl Fn() -> Fut) -> Result<(), Error>
+    pub(crate) async fn until_ready<Fut>(&self, spec: &CommandSpec, timeout: Duration, probe: impl Fn() -> Fut) -> Result<(), Error>
     where
         Fut: Future<Output = Result<(), String>>,
     {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 
-use crate::process::{Spec, run_tool};
+use crate::process::{CommandSpec, run_tool};
 use crate::user::{self, User};
-use crate::watchdog::{Kind, Watchdog};
+use crate::watchdog::{ProcessKind, Watchdog};
 use crate::{Error, programs};
 
 const INITDB_TIMEOUT: Duration = Duration::from_secs(120);
@@ -45,9 +45,9 @@ impl Template {
         let password_file = watchdog.dir().join("password");
         user::private_dir(&data, user)?;
         user::private_file(&password_file, &password, user)?;
-        let spec = Spec {
+        let spec = CommandSpec {
             name: "initdb".into(),
-            kind: Kind::Tool,
+            kind: ProcessKind::Tool,
             program: initdb,
             args: arguments(&data, &password_file),
             env: Vec::new(),
@@ -61,9 +61,9 @@ impl Template {
 
 /// Copies a data directory to `target`, owners and modes included.
 pub(crate) async fn copy(source: &Path, target: &Path, watchdog: &Arc<Watchdog>) -> Result<(), Error> {
-    let spec = Spec {
+    let spec = CommandSpec {
         name: "cp".into(),
-        kind: Kind::Tool,
+        kind: ProcessKind::Tool,
         program: "/bin/cp".into(),
         args: vec!["-a".into(), source.into(), target.into()],
         env: Vec::new(),

@@ -1,4 +1,5 @@
-//! Starts and stops a set of regions.
+//! Starts and stops a testbed: a set of local regions, each with its stores (Postgres and Redis) and instances. A watchdog process
+//! (`watchdog.rs`) stops the servers and removes their files, even if this process is killed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use futures_util::future::try_join_all;
 use crate::home_pool::{Loan, Topology};
 use crate::provision::{self, Deployment, HomeSource};
 use crate::schema_template::SchemaTemplate;
-use crate::slot::Slot;
+use crate::slot::ProcessSlot;
 use crate::template::hex;
 use crate::watchdog::Watchdog;
 use crate::{Error, Janitor, Options, Patroni, Postgres, Prometheus, Redis, Rules, Service};
@@ -221,7 +222,7 @@ impl Testbed {
         closed.map_err(|_| Error::Watchdog("could not be waited for"))?
     }
 
-    fn slots(&self) -> impl Iterator<Item = &Slot> {
+    fn slots(&self) -> impl Iterator<Item = &ProcessSlot> {
         let regions = self.regions.iter().flat_map(|region| {
             let stores = [Some(region.postgres.slot()), region.janitor.as_ref().map(Janitor::slot)];
             let stores =

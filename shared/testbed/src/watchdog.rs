@@ -18,14 +18,14 @@ const SCRIPT: &str = include_str!("watchdog.sh");
 
 /// Decides when and with which signal `watchdog.sh` stops a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ProcessKind {
     Service,
     Tool,
     Redis,
     Postgres,
 }
 
-impl Kind {
+impl ProcessKind {
     fn as_str(self) -> &'static str {
         match self {
             Self::Service => "service",
@@ -73,7 +73,7 @@ impl Watchdog {
     }
 
     /// Registers a process to be stopped at cleanup.
-    pub(crate) fn add(&self, pid: u32, kind: Kind) -> Result<(), Error> {
+    pub(crate) fn add(&self, pid: u32, kind: ProcessKind) -> Result<(), Error> {
         let start = proc::start_ticks(pid).ok_or(Error::Watchdog("was given a process that has already exited"))?;
         self.processes_started.fetch_add(1, Ordering::Relaxed);
         self.send(&format!("add {pid} {start} {}\n", kind.as_str()))

@@ -1,5 +1,8 @@
-//! Digest blocks: page-sized runs of an archive's sorted 72-bit digests. `dedup.entry_in_block` reads the same bytes in SQL. A class is the
-//! expiry and flags that many keys share. The archive lists its classes once, and each key stores only an index into that list.
+//! Encodes and decodes the blocks of an archive, the compact and immutable form of old keys. A block fits a Postgres page, and holds a
+//! sorted range of digests (hashes of keys), each cut to 72 bits. `dedup.entry_in_block` reads the same bytes in SQL.
+//!
+//! A class is a pair of expiry and flags, which many keys share. The archive lists its classes once, and each key stores only an index into
+//! that list. A key's details are its optional payload fingerprint and inbox receipt.
 //!
 //! | offset | bytes | content |
 //! |---|---|---|
@@ -29,7 +32,7 @@ pub const BLOCK_BYTES_MAX: usize = 7_900;
 
 const PLAIN: u8 = 1;
 const WITH_DETAILS: u8 = 2;
-const HEAD: usize = 4;
+const HEADER_BYTES: usize = 4;
 const COUNT_BYTES: usize = 2;
 
 /// The first 72 bits of a digest.
@@ -119,7 +122,7 @@ impl BlockBuilder {
     fn size(&self, keys: usize, shared: usize, detail_bytes: usize) -> usize {
         let skip = shared.min(8);
         let details = if detail_bytes == 0 { 0 } else { details::bitmap_bytes(keys) + detail_bytes + COUNT_BYTES };
-        HEAD + skip + keys * (9 - skip + self.width) + details
+        HEADER_BYTES + skip + keys * (9 - skip + self.width) + details
     }
 
     /// Adds the next key. Returns the previous block if the key starts a new one.
@@ -279,7 +282,7 @@ mod tests {
     fn only_keys_with_details_take_more_space() {
         let block = |details: fn(u32) -> KeyDetails| pack(&numbered(200, details), 2).remove(0).data;
         let plain = block(|_| KeyDetails::default());
-        assert_eq!((plain[0], plain.len()), (PLAIN, HEAD + 8 + 200 * 2));
+        assert_eq!((plain[0], plain.len()), (PLAIN, HEADER_BYTES + 8 + 200 * 2));
         let mixed = block(|n| KeyDetails::of_record(i32::from(n < 3), (n == 7).then_some(InboxReceipt(1)), 0));
         assert_eq!((mixed[0], mixed.len() - plain.len()), (WITH_DETAILS, 3 * 4 + 16 + 200 / 4 + COUNT_BYTES));
     }
@@ -288,7 +291,7 @@ mod tests {
     fn a_truncated_block_with_details_is_malformed() {
         let data = pack(&numbered(20, |n| KeyDetails::of_record(1, Some(InboxReceipt(n.into())), 5)), 2).remove(0).data;
         let (body, count) = data.split_at(data.len() - COUNT_BYTES);
-        assert!((HEAD..body.len()).all(|length| decode(&[&body[..length], count].concat()).is_none()));
+        assert!((HEADER_BYTES..body.len()).all(|length| decode(&[&body[..length], count].concat()).is_none()));
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! A key's details: its optional payload fingerprint and inbox receipt. They form this section of an archive's block (`block.rs`):
+//! Encodes the optional details of archived keys: a fingerprint (a hash of the payload), and an inbox receipt (which identifies the table
+//! in which a consumer also recorded the key). They form this section of an archive's block (`block.rs`):
 //!
 //! | bytes | content |
 //! |---|---|

@@ -14,19 +14,20 @@ impl Machine {
     /// The definition reuses a migrated state, whose entities would be indistinguishable from new ones, or removes the target of an earlier
     /// migration without migrating it.
     pub fn after(&self, old: &Self) -> Result<(Self, BTreeSet<String>), MachineError> {
-        let narrowed = |state: &String| {
+        let is_removed_or_narrowed = |state: &String| {
             let was = old.transitions.get(state);
             let is = self.transitions.get(state);
             !self.has(state) || was.is_some_and(|was| was.keys().any(|event| is.is_none_or(|is| !is.contains_key(event))))
         };
         let states = old.transitions.keys().chain(&old.finals);
-        let mut empty: BTreeSet<String> = states.filter(|state| !self.migrate.contains_key(*state) && narrowed(state)).cloned().collect();
+        let mut must_be_empty: BTreeSet<String> =
+            states.filter(|state| !self.migrate.contains_key(*state) && is_removed_or_narrowed(state)).cloned().collect();
         let migrated_into_empty: Vec<String> =
-            old.migrate.iter().filter(|(_, now)| empty.contains(*now)).map(|(older, _)| older.clone()).collect();
-        empty.extend(migrated_into_empty);
+            old.migrate.iter().filter(|(_, now)| must_be_empty.contains(*now)).map(|(older, _)| older.clone()).collect();
+        must_be_empty.extend(migrated_into_empty);
         if self.order != old.order || self.order == Order::EventTime && self.rewrites_history(old) {
             let states = old.transitions.keys().chain(&old.finals).chain(old.migrate.keys());
-            empty = states.cloned().collect();
+            must_be_empty = states.cloned().collect();
         }
         let removed = |(old, new): (&String, &String)| (old != new).then(|| (old.clone(), new.clone()));
         let mut migrate: BTreeMap<String, String> = self.migrate.iter().filter_map(removed).collect();
@@ -45,7 +46,7 @@ impl Machine {
             }
             migrate.entry(older.clone()).or_insert(now);
         }
-        Ok((Self { migrate, ..self.clone() }, empty))
+        Ok((Self { migrate, ..self.clone() }, must_be_empty))
     }
 
     /// Whether an event that `old` accepted has a different effect here. With event-time order, states are recomputed from the history, so

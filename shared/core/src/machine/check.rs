@@ -1,4 +1,4 @@
-//! Validates a machine's definition.
+//! Validates the definition of a state machine. An entity, such as one order, is one instance of the machine.
 
 use super::{Machine, Table};
 use crate::{TextError, Window, check_text};
@@ -22,18 +22,18 @@ impl Machine {
     /// # Errors
     /// The first error found.
     pub fn check(&self, window: Window) -> Result<(), MachineError> {
-        name(&self.initial, "/initial")?;
-        self.finals.iter().enumerate().try_for_each(|(i, state)| name(state, format!("/final/{i}")))?;
+        check_name(&self.initial, "/initial")?;
+        self.finals.iter().enumerate().try_for_each(|(i, state)| check_name(state, format!("/final/{i}")))?;
         if self.transitions.values().map(|events| events.len()).sum::<usize>() > TRANSITIONS_MAX {
             return Err(invalid("/transitions", format!("must define at most {TRANSITIONS_MAX} transitions")));
         }
-        names("/transitions", &self.transitions)?;
-        names("/compensate", &self.compensate)?;
+        check_names("/transitions", &self.transitions)?;
+        check_names("/compensate", &self.compensate)?;
         if !self.transitions.contains_key(&self.initial) {
             return Err(invalid("/initial", "must be a state with at least one outgoing transition"));
         }
         for (state, events) in &self.transitions {
-            let at = path(&["transitions", state]);
+            let at = json_pointer(&["transitions", state]);
             if events.is_empty() {
                 return Err(invalid(at, "is empty; add a transition, or move the state to `final`"));
             }
@@ -42,7 +42,7 @@ impl Machine {
             }
             if let Some((event, to)) = events.iter().find(|(_, to)| !self.transitions.contains_key(*to) && !self.is_final(to)) {
                 return Err(invalid(
-                    path(&["transitions", state, event]),
+                    json_pointer(&["transitions", state, event]),
                     format!("leads to {to:?}, which has no transitions and is not final"),
                 ));
             }
@@ -58,19 +58,19 @@ impl Machine {
         let known_events = self.events();
         for (state, events) in &self.compensate {
             if !self.has(state) {
-                return Err(invalid(path(&["compensate", state]), "is not a state of this machine"));
+                return Err(invalid(json_pointer(&["compensate", state]), "is not a state of this machine"));
             }
             if let Some(event) = events.keys().find(|event| !known_events.contains(event.as_str())) {
-                return Err(invalid(path(&["compensate", state, event]), "is not an event of this machine"));
+                return Err(invalid(json_pointer(&["compensate", state, event]), "is not an event of this machine"));
             }
         }
         for (old, new) in &self.migrate {
-            name(old, path(&["migrate", old]))?;
+            check_name(old, json_pointer(&["migrate", old]))?;
             if old != new && self.has(old) {
-                return Err(invalid(path(&["migrate", old]), "cannot be migrated because it is still a state of this machine"));
+                return Err(invalid(json_pointer(&["migrate", old]), "cannot be migrated because it is still a state of this machine"));
             }
             if !self.has(new) {
-                return Err(invalid(path(&["migrate", old]), format!("maps to {new:?}, which is not a state of this machine")));
+                return Err(invalid(json_pointer(&["migrate", old]), format!("maps to {new:?}, which is not a state of this machine")));
             }
         }
         if !(1..=Self::HISTORY_MAX).contains(&self.history) {
@@ -85,7 +85,7 @@ impl Machine {
 
     /// Whether the text is a valid name for a state or event.
     pub fn is_valid_name(text: &str) -> bool {
-        name(text, "").is_ok()
+        check_name(text, "").is_ok()
     }
 
     /// Whether the machine has this state.
@@ -99,26 +99,26 @@ pub(super) fn invalid(pointer: impl Into<String>, why: impl Into<String>) -> Mac
 }
 
 /// Builds a JSON Pointer (RFC 6901).
-fn path(parts: &[&str]) -> String {
+fn json_pointer(parts: &[&str]) -> String {
     parts.iter().map(|part| format!("/{}", part.replace('~', "~0").replace('/', "~1"))).collect()
 }
 
 /// Validates the name of a state, event or action. Names are restricted because they appear in diagrams, tables and logs.
-fn name(text: &str, pointer: impl Into<String>) -> Result<(), MachineError> {
+fn check_name(text: &str, pointer: impl Into<String>) -> Result<(), MachineError> {
     const BYTES_MAX: usize = 64;
     let allowed = "ASCII letters, digits, '.', '_' or '-'";
     let checked = check_text(text, BYTES_MAX, allowed, |c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'));
     checked.map_err(|error: TextError| invalid(pointer, format!("{text:?} {error}")))
 }
 
-fn names(table: &str, rows: &Table) -> Result<(), MachineError> {
+fn check_names(table: &str, rows: &Table) -> Result<(), MachineError> {
     for (state, events) in rows {
-        let at = path(&[table.trim_start_matches('/'), state]);
-        name(state, at.as_str())?;
+        let at = json_pointer(&[table.trim_start_matches('/'), state]);
+        check_name(state, at.as_str())?;
         for (event, to) in events {
-            let at = path(&[table.trim_start_matches('/'), state, event]);
-            name(event, at.as_str())?;
-            name(to, at)?;
+            let at = json_pointer(&[table.trim_start_matches('/'), state, event]);
+            check_name(event, at.as_str())?;
+            check_name(to, at)?;
         }
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! Event-time order: an entity's state is the fold of its events in the order in which they happened, regardless of arrival.
+//! Computes the state of an entity (one instance of a state machine, such as an order) under event-time order: its events apply in the
+//! order in which they happened, regardless of arrival.
 
 use super::Machine;
 

@@ -1,7 +1,8 @@
 //! Finds the part of a home's known history that its database lacks, as after a restore or failover.
 //!
-//! Progress is measured in [checkpoints](super::Position::checkpoint), a counter that is unrelated to Postgres's checkpoints. The known
-//! history is in the ownership map (`map.rs`), of which every home stores a copy. A grant is a `first` verdict.
+//! A home's progress is its [checkpoint](super::Position::checkpoint), a counter that rises while it grants keys (returns `first`), and is
+//! unrelated to Postgres's checkpoints. Its epoch is a number that `dedup recover` raises, so that no fence repeats. The known history is
+//! in the ownership map (`map.rs`), of which every home stores a copy.
 
 use std::fmt;
 
@@ -12,8 +13,8 @@ use super::{HomeState, OwnershipMap};
 
 /// The time during which one server process served a home in one epoch.
 ///
-/// The map keeps only a home's latest [`super::Position`], which hides a loss once a restored database has passed it. The map also keeps
-/// the last few runs, and these still reveal the loss.
+/// The map keeps only a home's latest [`super::Position`], which hides a loss once a restored database has advanced beyond it. The map also
+/// keeps the last few runs, and these still reveal the loss.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Run {
@@ -76,21 +77,26 @@ impl fmt::Display for Loss {
 }
 
 impl HomeState {
-    /// Returns the period that `map` knows of and this database lacks. It ends with the last known checkpoint. If no run describes the
-    /// period, as in another database or after an older release, its `until_ms` is 0 and it starts at `complete_until_ms`, up to which the
-    /// database is known to be complete.
+    /// Returns the period whose keys this database lacks according to `map`. It ends with the last known checkpoint.
+    ///
+    /// No run covers the period if the home was in another database, or ran an older release. `until_ms` is then 0, and the period starts
+    /// at `complete_until_ms`, up to which the database is known to be complete.
     pub fn missing_period(&self, map: &OwnershipMap, complete_until_ms: i64) -> Option<Loss> {
         let known = map.position_of(&self.name)?;
         // Runs of earlier epochs are skipped: `dedup recover` raises the epoch, and with that the operator accepts their loss.
         let is_relevant = |run: &&Run| known.created_ms == self.position.created_ms && run.epoch >= self.position.epoch;
         let runs = || map.runs_of(&self.name).iter().filter(is_relevant);
-        let is_described = runs().any(|run| run.epoch == known.epoch && run.checkpoint >= known.checkpoint);
-        let whole = Loss { from_ms: complete_until_ms, until_ms: 0 };
-        let undescribed = (!is_described && self.has_lost_commits(map)).then_some(whole);
+        let is_covered_by_runs = runs().any(|run| run.epoch == known.epoch && run.checkpoint >= known.checkpoint);
+        let open_ended_loss = Loss { from_ms: complete_until_ms, until_ms: 0 };
+        let uncovered_loss = (!is_covered_by_runs && self.has_lost_commits(map)).then_some(open_ended_loss);
         // `missing_part` ignores a run's first checkpoint, but keys granted by direct SQL calls may precede it. Any missing checkpoint
         // therefore counts, unless another server has continued the home, because that may be a copy that never served a request.
-        let first_checkpoint = (self.position.lost_checkpoints(known) > 0 && self.successor(map).is_none()).then_some(whole);
-        runs().filter_map(|run| self.missing_part(run, complete_until_ms)).chain(undescribed).reduce(Loss::union).or(first_checkpoint)
+        let first_checkpoint_loss = (self.position.lost_checkpoints(known) > 0 && self.successor(map).is_none()).then_some(open_ended_loss);
+        runs()
+            .filter_map(|run| self.missing_part(run, complete_until_ms))
+            .chain(uncovered_loss)
+            .reduce(Loss::union)
+            .or(first_checkpoint_loss)
     }
 
     /// Returns the part of a known run that this database's own runs do not cover.

@@ -1,4 +1,5 @@
-//! Decides whether a home's data is current according to the [`OwnershipMap`]. An outdated home is suspended: it returns no verdicts.
+//! Decides whether a home's data is current according to the [`OwnershipMap`], the shared record of each prefix's homes and of each home's
+//! progress (its [`Position`]). An outdated home is suspended: it returns no verdicts.
 //!
 //! In a move, `dedup reshard` copies a prefix from a source home to target homes, and then hands it over (the switch). To replace a home's
 //! database, an operator imports its export (`dedup export`) into a new one.
@@ -16,15 +17,15 @@ use super::{Ownership, OwnershipMap, Position, PrefixMove, Run};
 pub struct HomeState {
     /// The home's name.
     pub name: String,
-    /// The prefixes whose keys it holds, according to this database.
+    /// The prefixes whose keys the home holds, according to this database.
     pub ownership: Ownership,
-    /// Its prefixes when it was upgraded from a version without a map.
+    /// The prefixes that the home had when it was upgraded from a release without an ownership map.
     pub inherited: Vec<String>,
     /// The moves in which it takes or took part.
     pub moves: Vec<RecordedMove>,
     /// How far this database has come in the home's history.
     pub position: Position,
-    /// Whether it has issued fences or ids since its last [checkpoint](Position::checkpoint).
+    /// Whether the home has issued fences or ids since its progress counter, the [checkpoint](Position::checkpoint), last rose.
     pub has_new_grants: bool,
     /// Whether the server has started since that checkpoint. A restored one has, and a promoted standby has not.
     pub is_restarted: bool,
@@ -70,10 +71,10 @@ impl RecordedMove {
     }
 }
 
-/// Why a home must not decide.
+/// Why a home must not return verdicts.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Suspension {
-    /// It has missed a move, or another home had the prefix first.
+    /// The home has missed a move, or another home had the prefix first.
     #[error("its data does not match version {version} of the ownership map, which places prefix {prefix} in {}", homes.join(", "))]
     Outdated {
         /// The prefix.
@@ -129,14 +130,14 @@ impl HomeState {
         self.moves.iter().filter(|recorded| recorded.is_switched()).for_each(|recorded| map.add_move(&recorded.details));
         for prefix in &self.ownership.prefixes {
             if let (None, Some(homes)) = (map.homes_of(prefix), self.ownership.homes_of(prefix, &self.name)) {
-                map.add_origin(prefix, &homes, 1, if self.inherited.contains(prefix) { 0 } else { self.now_ms });
+                map.add_initial_homes(prefix, &homes, 1, if self.inherited.contains(prefix) { 0 } else { self.now_ms });
             }
         }
         map
     }
 
-    /// Returns why the home must not decide. Read `map` before this state: a later map may have a later position of this home, which would
-    /// make a healthy home look restored.
+    /// Returns why the home must not return verdicts. Read `map` before this state: a later map may have a later position of this home,
+    /// which would make a healthy home look restored.
     pub fn suspension(&self, map: &OwnershipMap) -> Option<Suspension> {
         match self.lost_history(map) {
             None | Some(Suspension::Restored | Suspension::Superseded(_)) => self.outdated_prefix(map).or_else(|| self.lost_history(map)),
@@ -144,7 +145,7 @@ impl HomeState {
         }
     }
 
-    /// Finds a prefix that this database places in other homes than `map` does, or whose move to this home it has missed.
+    /// Finds a prefix that this database assigns to other homes than `map` does, or whose move to this home it has missed.
     pub fn outdated_prefix(&self, map: &OwnershipMap) -> Option<Suspension> {
         let is_outdated = |(prefix, homes): &(&str, &[String])| {
             let lists = |prefixes: &[String]| prefixes.iter().any(|own| own == prefix);
@@ -157,7 +158,7 @@ impl HomeState {
         Some(Suspension::Outdated { prefix: prefix.to_owned(), version: map.version_of(prefix), homes: homes.to_vec() })
     }
 
-    /// Returns why the database is not the one that `map` knows, whatever its prefixes are.
+    /// Returns why this database lacks part of the home's history as `map` records it. Prefixes are not compared.
     pub fn lost_history(&self, map: &OwnershipMap) -> Option<Suspension> {
         if self.imported == Some(Position::default()) {
             return Some(Suspension::UnfinishedImport);

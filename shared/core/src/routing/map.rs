@@ -1,4 +1,5 @@
-//! The ownership map: the homes of each prefix, and the latest known position of each home. Every home stores a copy.
+//! The ownership map: the homes of each prefix, and the latest known progress ([`Position`]) of each home. Every home stores a copy, so
+//! that the others can recognize a database that was restored from an old backup.
 //!
 //! Copies can be merged in any order with the same result, so they need no leader. A move (`dedup reshard`) copies a prefix from a source
 //! home to target homes, and ends with the switch, which hands the prefix over.
@@ -13,14 +14,15 @@ use super::Run;
 
 /// The checkpoints that a failover may lose without suspending the home.
 const FAILOVER_CHECKPOINTS_MAX: i64 = 60;
-/// How many [`Run`]s are kept of each home, here and in `dedup.updated_runs`.
+/// How many [`Run`]s (periods in which one server process served a home) are kept of each home, here and in `dedup.updated_runs`.
 const RUNS_MAX: usize = 4;
 
 /// What the deployment knows about its prefixes and homes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OwnershipMap {
-    origins: BTreeMap<String, Origin>,
+    /// The initial homes of each prefix.
+    origins: BTreeMap<String, InitialHomes>,
     /// Sorted by prefix and source.
     moves: Vec<PrefixMove>,
     /// The latest known position of each home.
@@ -31,7 +33,7 @@ pub struct OwnershipMap {
 
 /// The homes of a prefix before any `dedup reshard`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Origin {
+struct InitialHomes {
     homes: Vec<String>,
     version: usize,
     /// If two homes have added the same prefix independently, the earlier one keeps it.
@@ -51,7 +53,7 @@ pub struct PrefixMove {
     pub run: Uuid,
     /// A random label for the last changes that were sent, unrelated to [`Position`]. A target with the source's label has them all.
     pub position: Option<Uuid>,
-    /// The source's last epoch before the switch. Only the source records it.
+    /// The source's last [epoch](Position::epoch) before the switch. Only the source records it.
     pub epoch: Option<i32>,
     /// The time of the switch, or of the latest progress before it.
     pub touched_ms: i64,
@@ -61,7 +63,7 @@ pub struct PrefixMove {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Position {
-    /// The first part of the home's fences. A recovery, a move or `dedup raise-epoch` raises it.
+    /// A counter that forms the high bits of the home's fences, so that none repeats. A recovery, a move or `dedup raise-epoch` raises it.
     pub epoch: i32,
     /// When the database was created, which distinguishes databases that have the same home name.
     pub created_ms: i64,
@@ -100,17 +102,20 @@ impl PrefixMove {
 impl OwnershipMap {
     /// Adds whatever is newer in `other`.
     pub fn merge(&mut self, other: &Self) {
-        other.origins.iter().for_each(|(prefix, origin)| self.add_origin(prefix, &origin.homes, origin.version, origin.since_ms));
+        other
+            .origins
+            .iter()
+            .for_each(|(prefix, initial)| self.add_initial_homes(prefix, &initial.homes, initial.version, initial.since_ms));
         other.moves.iter().for_each(|moved| self.add_move(moved));
         other.homes.iter().for_each(|(home, position)| self.add_position(home, *position));
         other.runs.iter().for_each(|(home, runs)| self.add_runs(home, runs));
     }
 
-    /// Records the first homes of a prefix, unless a higher version or an earlier record exists.
-    pub fn add_origin(&mut self, prefix: &str, homes: &[String], version: usize, since_ms: i64) {
-        let wins = |old: &Origin| (version, Reverse(since_ms), homes) > (old.version, Reverse(old.since_ms), old.homes.as_slice());
+    /// Records the initial homes of a prefix, unless a higher version or an earlier record exists.
+    pub fn add_initial_homes(&mut self, prefix: &str, homes: &[String], version: usize, since_ms: i64) {
+        let wins = |old: &InitialHomes| (version, Reverse(since_ms), homes) > (old.version, Reverse(old.since_ms), old.homes.as_slice());
         if self.origins.get(prefix).is_none_or(wins) {
-            self.origins.insert(prefix.to_owned(), Origin { homes: homes.to_vec(), version, since_ms });
+            self.origins.insert(prefix.to_owned(), InitialHomes { homes: homes.to_vec(), version, since_ms });
         }
     }
 
@@ -191,7 +196,7 @@ impl OwnershipMap {
 
     /// Returns the version of a prefix's entry. It starts at 1 and rises with each move.
     pub fn version_of(&self, prefix: &str) -> usize {
-        self.origins.get(prefix).map_or(1, |origin| origin.version) + self.moves.iter().filter(|moved| moved.prefix == prefix).count()
+        self.origins.get(prefix).map_or(1, |initial| initial.version) + self.moves.iter().filter(|moved| moved.prefix == prefix).count()
     }
 
     /// Returns every prefix with its current homes.

@@ -114,21 +114,21 @@ mod tests {
     const A: HomeId = HomeId(0);
     const B: HomeId = HomeId(1);
 
-    fn texts(texts: &[&str]) -> Vec<String> {
-        texts.iter().map(|text| (*text).to_owned()).collect()
+    fn strings(strings: &[&str]) -> Vec<String> {
+        strings.iter().map(|text| (*text).to_owned()).collect()
     }
 
     fn map(shards: &[&str]) -> ShardMap {
-        (!shards.is_empty()).then(|| ("eu".to_owned(), texts(shards))).into_iter().collect()
+        (!shards.is_empty()).then(|| ("eu".to_owned(), strings(shards))).into_iter().collect()
     }
 
     fn table(listed_by_a: &[&str], shards: &[&str]) -> HomeTable {
         let home = |name: &str, prefixes| HomeSpec { name: name.into(), region: "eu".into(), prefixes };
-        HomeTable::with_shards(vec![home("a", texts(listed_by_a)), home("b", Vec::new())], &map(shards)).expect("a valid table")
+        HomeTable::with_shards(vec![home("a", strings(listed_by_a)), home("b", Vec::new())], &map(shards)).expect("a valid table")
     }
 
     fn owns(prefixes: &[&str], shards: &[&str]) -> Ownership {
-        Ownership { prefixes: texts(prefixes), shards: map(shards) }
+        Ownership { prefixes: strings(prefixes), shards: map(shards) }
     }
 
     #[test]
@@ -154,12 +154,12 @@ mod tests {
         let table = table(&["eu"], &["b"]);
         let route = || Key::parse("eu:1", 512, None, &table).expect("a valid key");
         let mut map = OwnershipMap::default();
-        map.add_origin("eu", &texts(&["a"]), 1, 0);
+        map.add_initial_homes("eu", &strings(&["a"]), 1, 0);
         table.follow_moves(&map);
         let early = route().into_owned();
         assert_eq!((early.home(), table.has_stale_keys(A)), (A, false));
 
-        map.add_origin("eu", &texts(&["b"]), 2, 0);
+        map.add_initial_homes("eu", &strings(&["b"]), 2, 0);
         table.follow_moves(&map);
         let late = route();
         assert_eq!((late.home(), table.has_stale_keys(A)), (B, true));

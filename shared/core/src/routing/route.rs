@@ -1,4 +1,5 @@
-//! The homes of one prefix, which change once if `dedup reshard` moves it. That moment is the switch.
+//! Routes the keys of one prefix to its homes. These change once if `dedup reshard` moves the prefix away from its old home (the source).
+//! That moment is the switch.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;

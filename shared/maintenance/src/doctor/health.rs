@@ -1,4 +1,4 @@
-//! Checks whether requests to a home can succeed, and whether it has one primary.
+//! The checks of `dedup doctor` on whether requests to a home can succeed, and whether it has exactly one primary.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use dedup_store::{chain, longer_in_tests};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use super::{Finding, within};
+use super::{Finding, with_timeout};
 
 /// How long to wait for standbys to confirm a commit. It exceeds the time for which a newly promoted server withholds that confirmation.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
@@ -37,7 +37,8 @@ pub async fn home_rejection(target: &PgTarget) -> Option<String> {
     rejection(&call_probe(&connect_once(target).await.ok()?, false).await.err()?)
 }
 
-/// `DD002` means that the home is suspended, has an incomplete schema or cannot issue fences.
+/// Returns the message of an error that only an operator can fix. SQLSTATE `DD002` means that the home is suspended (its data is outdated),
+/// has an incomplete schema or cannot issue fences.
 fn rejection(error: &tokio_postgres::Error) -> Option<String> {
     let error = error.as_db_error()?;
     (error.code().code() == "DD002" || *error.code() == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE).then(|| error.message().to_owned())
@@ -64,7 +65,7 @@ pub(super) fn connection_advice(error: &ConnectError, password_env: &str) -> Str
 /// Checks the schema's objects, tries a request, and lists the failures that instances and the janitor have recorded. The schema must be
 /// current. `is_suspended` skips the request, because the home is known to be outdated and would reject it.
 pub(super) async fn check(client: &Client, home: &str, is_suspended: bool) -> Vec<Finding> {
-    let diagnosis = match within(call_diagnosis(client)).await {
+    let diagnosis = match with_timeout(call_diagnosis(client)).await {
         Ok(diagnosis) => diagnosis,
         Err(why) => {
             return vec![Finding::fail(
@@ -104,7 +105,7 @@ fn failing_task(TaskFailure { task, failing_ms, error }: &TaskFailure) -> Findin
 }
 
 async fn try_request(client: &Client) -> Finding {
-    match within(async { Ok(call_probe(client, true).await) }).await {
+    match with_timeout(async { Ok(call_probe(client, true).await) }).await {
         Ok(Ok(())) => Finding::ok("requests: a test key was stored and rolled back"),
         Ok(Err(error)) => match rejection(&error).as_deref().and_then(|why| why.split_once("; ")) {
             Some((what, advice)) => Finding::fail(format!("requests: {what}"), advice),

@@ -1,4 +1,4 @@
-//! Runs the checks that an instance makes when it connects to a home.
+//! The checks of `dedup doctor` that an instance also makes when it connects to a home: identity, prefixes, secret, schema and durability.
 
 use dedup_core::Ownership;
 use dedup_store::postgres::{Durability, Hello, HomeProblem, check_home};
@@ -28,7 +28,8 @@ pub fn check(probe: &HomeProbe<'_>, hello: &Hello, findings: &mut Vec<Finding>) 
                 hello.schema, hello.min_client
             ),
         ),
-        // `incarnation` is epoch * 2048 + Postgres timeline. These are the two leading parts of the home's fencing tokens.
+        // `incarnation` packs the two leading parts of the home's fences as epoch * 2048 + Postgres timeline. The epoch is a counter that
+        // rises after a restore.
         ("primary", format!("accepts writes, timeline {}, epoch {}", hello.incarnation % 2048, hello.epoch)),
         (
             "quorum",

@@ -1,4 +1,4 @@
-//! Checks homes and Redis, and advises how to fix each problem. No check changes stored data.
+//! `dedup doctor`: checks homes and Redis, and advises how to fix each problem. No check changes stored data.
 
 mod health;
 mod identity;
@@ -129,14 +129,14 @@ async fn check(probe: &HomeProbe<'_>, report: &mut HomeReport) -> Result<(), Fin
         "schema: the dedup schema is missing, or this user cannot access it",
         "run `dedup migrate`, then as the schema owner grant the role dedup_service to this user",
     );
-    match within(server::read(&client)).await {
-        Ok(facts) => {
-            report.findings.extend(facts.findings(probe));
-            if facts.should_have_access() {
+    match with_timeout(server::read(&client)).await {
+        Ok(info) => {
+            report.findings.extend(info.findings(probe));
+            if info.should_have_access() {
                 let what = "schema: dedup_service has lost its privileges, as after `pg_restore --no-privileges`";
                 no_schema = Finding::fail(what, "wait for any running restore to end, or else run `dedup migrate --separate-roles`");
             }
-            report.owner = facts.other_owner;
+            report.owner = info.other_owner;
         }
         Err(why) => report.findings.push(Finding::fail(format!("connection: {why}"), "check the Postgres log")),
     }
@@ -145,7 +145,7 @@ async fn check(probe: &HomeProbe<'_>, report: &mut HomeReport) -> Result<(), Fin
     report.findings.extend(wal_archive::check(&client).await);
     let (sent, advice) = (Instant::now(), "wait for any running restore to end, and check the Postgres log");
     // The home reports its identity and settings.
-    let hello = within(call_hello(&client)).await;
+    let hello = with_timeout(call_hello(&client)).await;
     let hello = hello.map_err(|why| Finding::fail(format!("schema: cannot read the home's identity: {why}"), advice))?.ok_or(no_schema)?;
     report.secret_id = hello.secret_id.as_slice().try_into().ok();
     report.deployment = Some(hello.deployment);
@@ -153,7 +153,7 @@ async fn check(probe: &HomeProbe<'_>, report: &mut HomeReport) -> Result<(), Fin
     report.findings.push(clock(hello.home_ms, sent));
     report.findings.extend(fences(&client).await);
     if is_schema_compatible(hello.schema, &hello.functions) && hello.name == probe.table.get(probe.home).name {
-        // `incarnation` is 0 on a standby, or if the Postgres timeline is unusable. Otherwise it is positive.
+        // `incarnation`, the leading part of the home's fences, is positive only on a primary whose Postgres timeline is usable.
         report.findings.extend(health::check(&client, &hello.name, probe.is_suspended && hello.incarnation > 0).await);
         if !hello.standbys.is_empty() && hello.incarnation > 0 {
             report.findings.push(health::confirmation(probe.target).await);
@@ -168,8 +168,8 @@ async fn notifications(target: &PgTarget, other: &Client) -> Finding {
     let advice = "connect directly to Postgres, without a transaction pooler such as PgBouncer";
     let listen = async {
         let listener = open_notification_connection(target).await.map_err(|e| chain(&e))?;
-        within(listener.client.batch_execute("LISTEN dedup_doctor /* dedup: doctor */")).await?;
-        within(other.batch_execute("NOTIFY dedup_doctor /* dedup: doctor */")).await?;
+        with_timeout(listener.client.batch_execute("LISTEN dedup_doctor /* dedup: doctor */")).await?;
+        with_timeout(other.batch_execute("NOTIFY dedup_doctor /* dedup: doctor */")).await?;
         timeout(longer_in_tests(TIMEOUT), listener.notified())
             .await
             .ok()
@@ -184,7 +184,7 @@ async fn notifications(target: &PgTarget, other: &Client) -> Finding {
 
 /// Fencing tokens contain the Postgres timeline. Warns if the WAL functions are unavailable, so that a count of restarts replaces it.
 async fn fences(client: &Client) -> Option<Finding> {
-    let counts_restarts = within(client.query_typed_one("SELECT dedup.counts_restarts_v1() /* dedup: doctor */", &[])).await.ok()?;
+    let counts_restarts = with_timeout(client.query_typed_one("SELECT dedup.counts_restarts_v1() /* dedup: doctor */", &[])).await.ok()?;
     counts_restarts.try_get::<_, bool>(0).ok()?.then(|| {
         Finding::warn(
             "fences: the server refuses the WAL functions, so the timeline counts its restarts",
@@ -207,7 +207,7 @@ fn clock(home_ms: i64, sent: Instant) -> Finding {
     )
 }
 
-async fn within<T>(query: impl Future<Output = Result<T, tokio_postgres::Error>>) -> Result<T, String> {
+async fn with_timeout<T>(query: impl Future<Output = Result<T, tokio_postgres::Error>>) -> Result<T, String> {
     let limit = longer_in_tests(TIMEOUT);
     match timeout(limit, query).await {
         Ok(done) => done.map_err(|e| chain(&e)),

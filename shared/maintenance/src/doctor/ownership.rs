@@ -1,4 +1,5 @@
-//! Checks that need all homes: the ownership map (which homes hold each prefix), moves by `dedup reshard`, and the prefixes of topics.
+//! The checks of `dedup doctor` that need all homes: the ownership map (which homes hold each prefix), unfinished moves of a prefix by
+//! `dedup reshard`, and the prefixes that topics name.
 
 use std::collections::BTreeSet;
 

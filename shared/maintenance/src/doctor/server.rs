@@ -1,4 +1,4 @@
-//! Checks the server's version, settings and roles.
+//! The checks of `dedup doctor` on a Postgres server's version, settings and roles.
 
 use dedup_store::postgres::JsonText;
 use tokio_postgres::Client;
@@ -8,8 +8,9 @@ use super::{Finding, HomeProbe};
 /// The tested major versions (the test suite `matrix`).
 const TESTED_MAJORS: std::ops::RangeInclusive<i32> = 15..=18;
 
+/// The server's version and settings, and the privileges of the connected user.
 #[derive(serde::Deserialize)]
-pub struct Facts {
+pub struct ServerInfo {
     user: String,
     superuser: bool,
     /// The user has the privileges of the schema's owner.
@@ -20,7 +21,7 @@ pub struct Facts {
     member: bool,
     /// The schema's functions are installed.
     has_home: bool,
-    /// The owner of `dedup.claims`.
+    /// The owner of `dedup.claims`. The janitor must own that table and its partitions (segments) to archive them.
     claims_owner: Option<String>,
     version: i32,
     connections_max: i32,
@@ -29,7 +30,7 @@ pub struct Facts {
     standbys: String,
 }
 
-pub async fn read(client: &Client) -> Result<Facts, tokio_postgres::Error> {
+pub async fn read(client: &Client) -> Result<ServerInfo, tokio_postgres::Error> {
     let sql = "SELECT to_json(facts)::text FROM (
         SELECT current_user::text AS user, r.rolsuper AS superuser,
                coalesce(pg_has_role(n.nspowner, 'USAGE'), false) AS owner,
@@ -49,11 +50,11 @@ pub async fn read(client: &Client) -> Result<Facts, tokio_postgres::Error> {
           LEFT JOIN pg_namespace n ON n.nspname = 'dedup'
          CROSS JOIN coalesce(n.nspowner, d.datdba) o(oid)
          WHERE r.rolname = current_user) facts /* dedup: doctor */";
-    let JsonText(facts) = client.query_one(sql, &[]).await?.try_get(0)?;
-    Ok(facts)
+    let JsonText(info) = client.query_one(sql, &[]).await?.try_get(0)?;
+    Ok(info)
 }
 
-impl Facts {
+impl ServerInfo {
     pub fn findings(&self, probe: &HomeProbe<'_>) -> [Finding; 5] {
         [self.user(), self.role(), self.version(), self.connections(probe.connections), self.standbys(probe.durability.durable_storage)]
     }
@@ -111,7 +112,8 @@ impl Facts {
 
     fn connections(&self, configured: usize) -> Finding {
         let free = self.connections_max - self.connections_reserved - self.connections_used;
-        // One more each for notifications, operator requests and the journal, which delivers keys decided for another home.
+        // An instance needs one more each for notifications, for operator requests, and for delivering keys that one home decided in place
+        // of another.
         let needed = configured + 3;
         let room = format!("connections: {free} free (max_connections is {}); each instance needs {needed}", self.connections_max);
         if usize::try_from(free).is_ok_and(|free| free >= needed) {

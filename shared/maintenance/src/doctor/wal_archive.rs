@@ -3,11 +3,11 @@
 use dedup_store::{WalArchive, call_wal_archive};
 use tokio_postgres::Client;
 
-use super::{Finding, within};
+use super::{Finding, with_timeout};
 
 /// Returns nothing if archiving is off, or if the provider hides its state.
 pub(super) async fn check(client: &Client) -> Option<Finding> {
-    match within(async { Ok(call_wal_archive(client).await) }).await.ok()? {
+    match with_timeout(async { Ok(call_wal_archive(client).await) }).await.ok()? {
         WalArchive::Off | WalArchive::Unknown => None,
         WalArchive::Working => Some(Finding::ok("backups: WAL archiving shows no failure")),
         WalArchive::Failing(failure) => Some(Finding::warn(

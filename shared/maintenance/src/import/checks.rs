@@ -1,4 +1,4 @@
-//! Checks that the target of an import will serve the imported keys.
+//! Checks, before an import writes anything, that the receiving home (the target) will serve the imported keys.
 
 use anyhow::{Context, bail, ensure};
 use dedup_core::{HomeState, HomeTable};
@@ -57,7 +57,8 @@ pub fn check_for_export(target: &HomeState, table: &HomeTable, exported: &Source
     Ok(())
 }
 
-/// A pinned topic stores `order-1` where another stores `eu:order-1`, so keys imported across that difference would look new.
+/// Fails if a topic is pinned to one region on only one side. A pinned topic stores `order-1` where another stores `eu:order-1`, so the
+/// imported keys would look new.
 fn check_pins(header: &Header, scopes: &Scopes) -> anyhow::Result<()> {
     for topic in header.generations.keys().filter_map(|name| scopes.topic(name).ok()) {
         let name = &topic.name;
@@ -80,8 +81,8 @@ pub fn is_restorable(header: &Header, secret_id: [u8; 8]) -> bool {
     header.source.is_some() && header.secret_id == dedup_core::hex(&secret_id)
 }
 
-/// Fails unless the digests in the file can match keys of this home. A digest depends on the secret, and on the generations of its topic
-/// and group, which rise when these are forgotten. `warm` stands for `--into warm`.
+/// Fails unless the digests (key hashes) in the file can match keys of this home. A digest depends on the secret, and on the generations of
+/// its topic and group: counters that rise when these are forgotten. `warm` stands for `--into warm`.
 pub fn check_digests(
     header: &Header,
     end: &EndMarker,
@@ -102,7 +103,7 @@ pub fn check_digests(
         header.secret_id
     );
     if warm && end.short_digests > 0 {
-        // `Lines::check` then fails at the first such line.
+        // `ExportParser::check` then fails at the first such line.
         report(Event::Note("the file has short (18-digit) digests of archived records, which --into warm cannot import".into()));
     }
     for (topic, generation) in &header.generations {

@@ -1,4 +1,4 @@
-//! The chunks in which a parser thread passes its input to the writer.
+//! The chunks in which an import's parser thread passes the parsed input file to the task that writes it to Postgres.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ pub struct Skipped {
     pub expired: u64,
     /// Blank lines, headers and end markers.
     pub other: u64,
-    /// Rows that only a home of the same name imports, by table.
+    /// Rows that are skipped because only a home with the exported home's name imports them, by table.
     pub home_bound: BTreeMap<String, u64>,
 }
 

@@ -5,20 +5,22 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio_postgres::error::{DbError, SqlState};
 
-use super::lines::Lines;
+use super::lines::ExportParser;
 use super::{Bytes, Chunk, Parser};
 use crate::{Error, Session, Tier};
 
 const ADVICE: &str = "Nothing was imported; correct the line, or export the file again";
 
-/// Validates every line. Rows and entities take effect as they are written, so the whole file must be valid before the first one is.
-pub(super) async fn check_lines(home: &Session, mut lines: Lines, file: Bytes) -> anyhow::Result<Lines> {
+/// Validates every line. Table rows and state machine entities take effect as they are written, so the whole file must be valid before the
+/// first one is.
+pub(super) async fn check_lines(home: &Session, mut parser: ExportParser, file: Bytes) -> anyhow::Result<ExportParser> {
     let (sender, mut chunks) = mpsc::channel(1);
-    let parser = spawn_blocking(move || lines.parse(file, 0, Tier::Warm, &mut |chunk| sender.blocking_send(chunk).is_ok()).map(|()| lines));
+    let parsing =
+        spawn_blocking(move || parser.parse(file, 0, Tier::Warm, &mut |chunk| sender.blocking_send(chunk).is_ok()).map(|()| parser));
     while let Some(chunk) = chunks.recv().await {
         check_chunk(home, &chunk).await?;
     }
-    parser.await?
+    parsing.await?
 }
 
 async fn check_chunk(home: &Session, chunk: &Chunk) -> anyhow::Result<()> {
@@ -59,13 +61,13 @@ async fn find_damage(home: &Session, table: Option<&str>, rows: &[(&str, u64)]) 
     };
     match checked.map_err(Error::from) {
         Ok(_) => Ok(None),
-        Err(error) => about_data(&error).map(|why| Some(why.to_owned())).ok_or(error),
+        Err(error) => data_error_message(&error).map(|why| Some(why.to_owned())).ok_or(error),
     }
 }
 
-/// Names the header if Postgres has rejected the topics in it.
+/// Adds the header's line number to an error, if Postgres has rejected the topics in the header.
 pub(super) fn in_header(error: Error) -> anyhow::Error {
-    match about_data(&error) {
+    match data_error_message(&error) {
         Some(why) => anyhow!("line 1: invalid topic definitions: {why}. {ADVICE}"),
         None => match db_error(&error).filter(|error| *error.code() == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE) {
             Some(rejection) => anyhow!("{}", rejection.message()),
@@ -74,10 +76,10 @@ pub(super) fn in_header(error: Error) -> anyhow::Error {
     }
 }
 
-/// Names the lines of a chunk that has passed the checks, but breaks a constraint of its table.
+/// Adds a chunk's line numbers to an error, if the chunk has passed the checks but breaks a constraint of its table.
 pub(super) fn in_chunk(error: Error, chunk: &Chunk) -> anyhow::Error {
     let lines = || chunk.row_lines.iter().chain(&chunk.entity_lines);
-    match (about_data(&error), lines().min().zip(lines().max())) {
+    match (data_error_message(&error), lines().min().zip(lines().max())) {
         (Some(why), Some((first, last))) => {
             anyhow!("line {first} to line {last}: one of these is invalid: {why}. Correct it and import again")
         }
@@ -86,7 +88,7 @@ pub(super) fn in_chunk(error: Error, chunk: &Chunk) -> anyhow::Error {
 }
 
 /// Returns the message of an error in the SQLSTATE classes for cardinality, data and constraints.
-fn about_data(error: &Error) -> Option<&str> {
+fn data_error_message(error: &Error) -> Option<&str> {
     db_error(error).filter(|error| matches!(&error.code().code()[..2], "21" | "22" | "23")).map(DbError::message)
 }
 

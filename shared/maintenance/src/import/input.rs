@@ -1,4 +1,4 @@
-//! The input file of an import.
+//! Opens the input file of an import so that it can be read several times, and reads the header and end marker of an export.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Take, Write};
@@ -10,7 +10,7 @@ use anyhow::{Context, bail, ensure};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-use super::lines::STATE_BYTES_MAX;
+use super::lines::ANY_LINE_BYTES_MAX;
 use crate::format::{END, EndMarker, HEADER, Header, VERSION, without_bom};
 
 /// The last line of an export is within this many bytes of its end.
@@ -62,8 +62,8 @@ impl Input {
             // A small gzip file could otherwise fill the disk with one line.
             match part.iter().rposition(|byte| matches!(byte, b'\n' | b'\r')) {
                 Some(end) => line_start = bytes + end as u64,
-                None if bytes - line_start > STATE_BYTES_MAX => {
-                    return Err(io::Error::other(format!("a line exceeds the limit of {} KiB", STATE_BYTES_MAX >> 10)));
+                None if bytes - line_start > ANY_LINE_BYTES_MAX => {
+                    return Err(io::Error::other(format!("a line exceeds the limit of {} KiB", ANY_LINE_BYTES_MAX >> 10)));
                 }
                 None => {}
             }
@@ -106,8 +106,8 @@ impl Input {
     /// Reads the first and the last line of an export.
     pub(super) fn header_and_end(&self) -> anyhow::Result<(Header, EndMarker)> {
         let (mut line, mut file) = (Vec::new(), &self.file);
-        self.read()?.take(STATE_BYTES_MAX + 1).read_until(b'\n', &mut line)?;
-        ensure!(line.len() as u64 <= STATE_BYTES_MAX, "line 1: the line exceeds the limit of {} KiB", STATE_BYTES_MAX >> 10);
+        self.read()?.take(ANY_LINE_BYTES_MAX + 1).read_until(b'\n', &mut line)?;
+        ensure!(line.len() as u64 <= ANY_LINE_BYTES_MAX, "line 1: the line exceeds the limit of {} KiB", ANY_LINE_BYTES_MAX >> 10);
         let header: Header = serde_json::from_slice(without_bom(&line)).context("line 1 is not a valid export header")?;
         ensure!(
             (1..=VERSION).contains(&header.dedup_export),

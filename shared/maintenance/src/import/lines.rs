@@ -1,5 +1,5 @@
-//! Parses and validates the lines of an export, which `format.rs` describes. State lines are the header, state machine entities and table
-//! rows. A restore is the import of a whole home's export with the same secret.
+//! Parses and validates the lines of an export, which `format.rs` describes. A restore is the import of a whole home's export with the same
+//! secret. Only a restore imports table rows.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, Read as _};
@@ -18,14 +18,14 @@ use crate::{KeyRecord, Scopes, Tier};
 const MS_MAX: i64 = 1 << 53;
 /// The longest line of a key.
 pub const LINE_BYTES_MAX: u64 = 64 << 10;
-/// The longest entity, table row or header.
-pub(super) const STATE_BYTES_MAX: u64 = 64 << 20;
+/// The longest line of a state machine entity, a table row or the header.
+pub(super) const ANY_LINE_BYTES_MAX: u64 = 64 << 20;
 /// A chunk, and so a transaction, ends at this many entities and table rows, or once they exceed this many bytes.
-const STATE_LINES: usize = 500;
-const STATE_BYTES: u64 = 4 << 20;
+const CHUNK_ROWS_MAX: usize = 500;
+const CHUNK_ROW_BYTES_MAX: u64 = 4 << 20;
 
 /// The meaning of a line.
-enum Parsed {
+enum ParsedLine {
     Key(KeyRecord),
     Entity(i32, String),
     Row {
@@ -41,12 +41,12 @@ enum Parsed {
     Other,
 }
 
-/// How to import the full state of a format 2 export.
-pub struct FullState {
+/// The settings of a restore.
+pub struct RestoreSettings {
     pub tables: BTreeMap<String, TableScope>,
     /// The exported home has the name of this one.
     pub is_same_home: bool,
-    /// `--into cold` was given: completed records go into an archive, which drops their request ids.
+    /// `--into cold` was given: completed records go into an archive, the compact form of old keys, which drops their request ids.
     pub archives_done: bool,
     /// Records that expired after this home time are still imported. Another home may have granted the same key during a partition, and not
     /// have reported that yet.
@@ -54,14 +54,14 @@ pub struct FullState {
 }
 
 /// Reads the lines of an export.
-pub struct Lines {
+pub struct ExportParser {
     pub scopes: Scopes,
     /// The current time on the home's clock.
     home_ms: i64,
-    /// `--into warm` was given.
+    /// `--into warm` was given: completed records become rows of `dedup.claims`.
     warm: bool,
     /// `None` unless the import restores a home's whole state.
-    full: Option<FullState>,
+    restore: Option<RestoreSettings>,
     /// Including the header and the end marker.
     expected_lines: u64,
     /// The number of the last line that was read.
@@ -70,34 +70,34 @@ pub struct Lines {
     end_line: Option<u64>,
 }
 
-impl Parser for Lines {
+impl Parser for ExportParser {
     fn parse(&mut self, mut file: Bytes, from: u64, tier: Tier, send: &mut dyn FnMut(Chunk) -> bool) -> anyhow::Result<()> {
         // A restore ends by removing earlier imports' rows that it has not seen. A resumed one therefore reads the whole file again, and
-        // skips only the keys that it has already stored for the archive (staged).
-        let (from, staged) = if self.full.is_some() { (0, from) } else { (from, 0) };
+        // skips only the keys that it has already stored for the archive.
+        let (from, stored_until) = if self.restore.is_some() { (0, from) } else { (from, 0) };
         self.number = count_lines(&mut file, from)?;
         self.end_line = Some(self.expected_lines).filter(|end| self.number >= *end);
-        let (mut chunk, mut text, mut state_bytes) = (Chunk { end: from, ..Chunk::default() }, Vec::new(), 0);
+        let (mut chunk, mut text, mut row_bytes) = (Chunk { end: from, ..Chunk::default() }, Vec::new(), 0);
         while let Some((parsed, bytes)) = self.next(&mut file, &mut text)? {
             chunk.end += bytes;
-            state_bytes += if matches!(parsed, Parsed::Entity(..) | Parsed::Row { .. }) { bytes } else { 0 };
+            row_bytes += if matches!(parsed, ParsedLine::Entity(..) | ParsedLine::Row { .. }) { bytes } else { 0 };
             match parsed {
-                Parsed::Key(key) if chunk.end > staged => chunk.keys.push(key),
-                Parsed::Entity(machine, line) => {
+                ParsedLine::Key(key) if chunk.end > stored_until => chunk.keys.push(key),
+                ParsedLine::Entity(machine, line) => {
                     chunk.entities.push((machine, line));
                     chunk.entity_lines.push(self.number);
                 }
-                Parsed::Row { table, row } => {
+                ParsedLine::Row { table, row } => {
                     chunk.rows.push((table, row));
                     chunk.row_lines.push(self.number);
                 }
-                Parsed::HomeBound(table) => *chunk.skipped.home_bound.entry(table).or_default() += 1,
-                Parsed::Foreign => chunk.skipped.foreign += 1,
-                Parsed::Expired => chunk.skipped.expired += 1,
-                Parsed::Key(_) | Parsed::Other => chunk.skipped.other += 1,
+                ParsedLine::HomeBound(table) => *chunk.skipped.home_bound.entry(table).or_default() += 1,
+                ParsedLine::Foreign => chunk.skipped.foreign += 1,
+                ParsedLine::Expired => chunk.skipped.expired += 1,
+                ParsedLine::Key(_) | ParsedLine::Other => chunk.skipped.other += 1,
             }
-            if chunk.is_full(tier) || chunk.entities.len() + chunk.rows.len() == STATE_LINES || state_bytes > STATE_BYTES {
-                state_bytes = 0;
+            if chunk.is_full(tier) || chunk.entities.len() + chunk.rows.len() == CHUNK_ROWS_MAX || row_bytes > CHUNK_ROW_BYTES_MAX {
+                row_bytes = 0;
                 if !send(chunk.take()) {
                     return Ok(());
                 }
@@ -118,15 +118,15 @@ impl Parser for Lines {
     }
 }
 
-impl Lines {
-    pub fn new(end: &EndMarker, scopes: Scopes, home_ms: i64, warm: bool, full: Option<FullState>) -> Self {
-        Self { scopes, home_ms, warm, full, expected_lines: end.dedup_export_end.saturating_add(2), number: 0, end_line: None }
+impl ExportParser {
+    pub fn new(end: &EndMarker, scopes: Scopes, home_ms: i64, warm: bool, restore: Option<RestoreSettings>) -> Self {
+        Self { scopes, home_ms, warm, restore, expected_lines: end.dedup_export_end.saturating_add(2), number: 0, end_line: None }
     }
 
     /// Returns the next line and its length, or `None` at the end.
-    fn next(&mut self, file: &mut Bytes, text: &mut Vec<u8>) -> anyhow::Result<Option<(Parsed, u64)>> {
+    fn next(&mut self, file: &mut Bytes, text: &mut Vec<u8>) -> anyhow::Result<Option<(ParsedLine, u64)>> {
         text.clear();
-        let bytes = file.take(STATE_BYTES_MAX + 1).read_until(b'\n', text).with_context(|| format!("line {}", self.number + 1))?;
+        let bytes = file.take(ANY_LINE_BYTES_MAX + 1).read_until(b'\n', text).with_context(|| format!("line {}", self.number + 1))?;
         if bytes == 0 {
             return Ok(None);
         }
@@ -135,27 +135,27 @@ impl Lines {
         Ok(Some((parsed, bytes as u64)))
     }
 
-    fn decode(&mut self, line: &[u8]) -> anyhow::Result<Parsed> {
-        let is_state = self.number == 1 || [ENTITY, TABLE].iter().any(|start| line.starts_with(start.as_bytes()));
-        let bytes_max = if is_state { STATE_BYTES_MAX } else { LINE_BYTES_MAX };
+    fn decode(&mut self, line: &[u8]) -> anyhow::Result<ParsedLine> {
+        let may_be_long = self.number == 1 || [ENTITY, TABLE].iter().any(|start| line.starts_with(start.as_bytes()));
+        let bytes_max = if may_be_long { ANY_LINE_BYTES_MAX } else { LINE_BYTES_MAX };
         ensure!(line.len() as u64 <= bytes_max, "the line exceeds the limit of {} KiB", bytes_max >> 10);
         let line = if self.number == 1 { without_bom(line) } else { line };
         let text = std::str::from_utf8(line).context("invalid UTF-8")?;
         self.line(text.trim_end_matches(['\n', '\r']))
     }
 
-    fn line(&mut self, text: &str) -> anyhow::Result<Parsed> {
+    fn line(&mut self, text: &str) -> anyhow::Result<ParsedLine> {
         if self.end_line.is_some() {
             ensure!(text.trim().is_empty(), "unexpected data after the export's end marker");
-            return Ok(Parsed::Other);
+            return Ok(ParsedLine::Other);
         }
         ensure!(!text.trim().is_empty(), "the line is blank; remove it");
         if text.starts_with(HEADER) && self.number == 1 {
-            return Ok(Parsed::Other);
+            return Ok(ParsedLine::Other);
         }
         if text.starts_with(END) {
             self.end_line = Some(self.number);
-            return Ok(Parsed::Other);
+            return Ok(ParsedLine::Other);
         }
         if text.starts_with(TABLE) {
             return self.table_row(text);
@@ -163,7 +163,7 @@ impl Lines {
         if text.starts_with(ENTITY) { self.entity(text) } else { self.record(text) }
     }
 
-    fn entity(&self, text: &str) -> anyhow::Result<Parsed> {
+    fn entity(&self, text: &str) -> anyhow::Result<ParsedLine> {
         #[derive(serde::Deserialize)]
         struct Entity {
             machine: String,
@@ -175,20 +175,20 @@ impl Lines {
         }
         let Entity { machine, entity } = serde_json::from_str(text).context("invalid entity")?;
         let machine = self.scopes.topic(Topic::of_machine(&machine)?.as_str())?;
-        Ok(if self.scopes.owns(machine, &entity.name) { Parsed::Entity(machine.id, text.to_owned()) } else { Parsed::Foreign })
+        Ok(if self.scopes.owns(machine, &entity.name) { ParsedLine::Entity(machine.id, text.to_owned()) } else { ParsedLine::Foreign })
     }
 
-    fn table_row(&self, text: &str) -> anyhow::Result<Parsed> {
+    fn table_row(&self, text: &str) -> anyhow::Result<ParsedLine> {
         let TableLine { table, row } = serde_json::from_str::<TableLine<'_, &RawValue>>(text).context("invalid table row")?;
-        let Some(full) = &self.full else {
+        let Some(restore) = &self.restore else {
             ensure!(
                 table != "claims",
                 "this claim was exported with a different secret, so its work would run again here; set up this home with the exported \
                  home's DEDUP_SECRET, or export single topics with --topic"
             );
-            return Ok(Parsed::Other);
+            return Ok(ParsedLine::Other);
         };
-        let scope = full.tables.get(table).with_context(|| format!("unknown table {table:?}; upgrade dedup"))?;
+        let scope = restore.tables.get(table).with_context(|| format!("unknown table {table:?}; upgrade dedup"))?;
         let RowKey { topic_name, key } = serde_json::from_str(row.get()).context("invalid table row")?;
         if table == "claims" {
             serde_json::from_str::<RecordRow>(row.get()).context("invalid claim record")?;
@@ -197,38 +197,38 @@ impl Lines {
         let topic = topic_name.and_then(|name| self.scopes.topic(&name).ok());
         // A home also holds the keys that it decided in place of other homes, so an import under the same name keeps foreign keys.
         Ok(match (scope, topic.zip(key)) {
-            (TableScope::SameHome, _) if !full.is_same_home => Parsed::HomeBound(table.to_owned()),
-            (_, Some((topic, key))) if !full.is_same_home && !self.scopes.may_own_claim(topic, &key) => Parsed::Foreign,
-            _ => Parsed::Row { table: table.to_owned(), row: row.get().to_owned() },
+            (TableScope::SameHome, _) if !restore.is_same_home => ParsedLine::HomeBound(table.to_owned()),
+            (_, Some((topic, key))) if !restore.is_same_home && !self.scopes.may_own_claim(topic, &key) => ParsedLine::Foreign,
+            _ => ParsedLine::Row { table: table.to_owned(), row: row.get().to_owned() },
         })
     }
 
-    fn record(&mut self, text: &str) -> anyhow::Result<Parsed> {
+    fn record(&mut self, text: &str) -> anyhow::Result<ParsedLine> {
         let line: Line<'_> = serde_json::from_str(text).context("invalid export record")?;
         let (topic, digest) = match (&line.topic, &line.group, &line.key, &line.digest) {
             (Some(topic), Some(group), Some(key), None) => match self.scopes.digest(topic, group, key)? {
                 Some((topic, digest)) => (Some(topic), digest),
-                None if self.full.as_ref().is_some_and(|full| full.is_same_home) => {
+                None if self.restore.as_ref().is_some_and(|restore| restore.is_same_home) => {
                     bail!("the configuration gives this key of the exported home to another home; use the source's current [shards]")
                 }
-                None => return Ok(Parsed::Foreign),
+                None => return Ok(ParsedLine::Foreign),
             },
             (None, None, None, Some(digest)) => (None, self.digest(digest)?),
             _ => bail!("a record must have either topic, group and key, or only a digest"),
         };
         ensure!(line.expires_ms == FOREVER_MS || line.expires_ms <= MS_MAX, "expires_ms is too large; use \"forever\" for no expiry");
-        if let Some(row) = line.row.filter(|_| self.full.as_ref().is_some_and(|full| !full.archives_done)) {
-            return Ok(Parsed::Row { table: "claims".to_owned(), row: serde_json::to_string(&row)? });
+        if let Some(row) = line.row.filter(|_| self.restore.as_ref().is_some_and(|restore| !restore.archives_done)) {
+            return Ok(ParsedLine::Row { table: "claims".to_owned(), row: serde_json::to_string(&row)? });
         }
-        let has_result = line.has_result && self.full.is_some();
+        let has_result = line.has_result && self.restore.is_some();
         ensure!((0..=MS_MAX).contains(&line.first_seen_ms), "first_seen_ms is out of range; it must be in milliseconds since 1970");
-        if line.expires_ms <= self.full.as_ref().map_or(self.home_ms, |full| full.drop_horizon_ms) {
-            return Ok(Parsed::Expired);
+        if line.expires_ms <= self.restore.as_ref().map_or(self.home_ms, |restore| restore.drop_horizon_ms) {
+            return Ok(ParsedLine::Expired);
         }
         // The clock of the exported home may have been ahead.
         let (first_seen_ms, failed) = (line.first_seen_ms.min(self.home_ms), line.outcome == Outcome::Failed);
         let details = self.details(&line)?;
-        Ok(Parsed::Key(KeyRecord { digest, expires_ms: line.expires_ms, first_seen_ms, topic, failed, has_result, details }))
+        Ok(ParsedLine::Key(KeyRecord { digest, expires_ms: line.expires_ms, first_seen_ms, topic, failed, has_result, details }))
     }
 
     /// Returns the record's fingerprint and inbox receipt. Only a restore imports them, because under another secret no payload would
@@ -236,7 +236,7 @@ impl Lines {
     fn details(&self, line: &Line<'_>) -> anyhow::Result<KeyDetails> {
         let receipt = line.inbox_receipt.as_deref().map(|text| InboxReceipt::parse(text).context("inbox_receipt must be 16 hex digits"));
         let archived = KeyDetails::of_record(line.fingerprint, receipt.transpose()?, line.first_seen_ms);
-        Ok(if self.full.is_some() { line.row.map_or(archived, |row| row.details()) } else { KeyDetails::default() })
+        Ok(if self.restore.is_some() { line.row.map_or(archived, |row| row.details()) } else { KeyDetails::default() })
     }
 
     fn digest(&self, text: &str) -> anyhow::Result<Digest> {

@@ -1,7 +1,7 @@
 //! Imports a list of keys, or the export of a home. An interrupted import resumes when it is repeated.
 //!
-//! Completed keys go into one new archive (the cold tier), or into the current segment, a partition of `dedup.claims` (the warm tier). Keys
-//! for an archive are first collected in a staging table, and take effect only at the end.
+//! Completed keys go into one new archive, the compact form of old keys (the cold tier), or into the current segment, a partition of
+//! `dedup.claims` (the warm tier). Keys for an archive are first collected in a staging table, and take effect only at the end.
 
 mod checks;
 mod chunk;
@@ -19,11 +19,11 @@ pub use self::checks::check_for_keys;
 pub use self::chunk::{Chunk, Parser, Skipped};
 pub use self::input::{Bytes, Input};
 pub use self::lines::LINE_BYTES_MAX;
-use self::lines::{FullState, Lines};
+use self::lines::{ExportParser, RestoreSettings};
 pub use self::resume::Dependencies;
 use crate::format::{EndMarker, Header};
 use crate::reader::SourceHome;
-use crate::writer::{KeyWriter, Origin, Restore, Rows, write_rows};
+use crate::writer::{KeySource, KeyWriter, Restore, Rows, write_rows};
 use crate::{Error, Scopes, Session, Tier};
 
 /// The progress of an import.
@@ -86,7 +86,7 @@ impl Import<'_> {
             parser = self.check(parser).await?;
         }
         let id = self.input.import_id(Some(topic_and_group), &format!("{}{options}", self.is_warm()));
-        let summary = self.write(id, &dependencies, parser, Origin::default()).await?;
+        let summary = self.write(id, &dependencies, parser, KeySource::default()).await?;
         dependencies.verify(self.home).await.map(|()| summary)
     }
 
@@ -94,12 +94,13 @@ impl Import<'_> {
     pub async fn export(mut self, scopes: Scopes) -> anyhow::Result<Summary> {
         let (header, end) = &self.input.header_and_end().with_context(|| self.input.name.clone())?;
         let source = header.source.as_ref().filter(|_| checks::is_restorable(header, self.home.connection.secret_id()));
-        let mut lines = self.validate_export(header, end, source, scopes).await?;
+        let mut parser = self.validate_export(header, end, source, scopes).await?;
         // Files from releases up to 0.3.0 have no `archived_until_ms`.
         let seen_until_ms = header.archived_until_ms.or((end.short_digests > 0).then_some(header.exported_at_ms));
-        let mut origin = Origin { seen_until_ms, restore: None };
-        // With an export of the same home and deployment, this database replaces the exported one and takes over its ownership map. A copy
-        // made by `dedup recover --as-copy` is another deployment, whose map would suspend the original's homes.
+        let mut key_source = KeySource { seen_until_ms, restore: None };
+        // With an export of the same home and deployment, this database replaces the exported one and takes over its ownership map (the
+        // record of each prefix's homes). A copy made by `dedup recover --as-copy` is another deployment, whose map would make the
+        // original's homes reject requests.
         let deployment = self.home.deployment().await?;
         let is_same_deployment = |source: &&SourceHome| *source.deployment.as_ref().unwrap_or(&header.secret_id) == deployment;
         let replaced = source.filter(|_| header.home == self.home.name).filter(is_same_deployment);
@@ -107,19 +108,19 @@ impl Import<'_> {
             restore::begin_replacement(self.home).await?;
         }
         if let Some(source) = source {
-            let begun = restore::begin(self.home, header, source, false).await?;
-            for topic in &begun.kept_topics {
+            let started = restore::begin(self.home, header, source, false).await?;
+            for topic in &started.kept_topics {
                 self.note(format!("{topic} is defined differently here than in the export; keeping the existing definition"));
             }
-            lines.scopes.renew(begun.topics)?;
-            origin.restore = Some(begun.restore);
+            parser.scopes.renew(started.topics)?;
+            key_source.restore = Some(started.restore);
         }
-        let topics = header.generations.keys().filter_map(|topic| lines.scopes.topic(topic).ok());
-        let dependencies = Dependencies::of_export(topics, lines.scopes.table());
+        let topics = header.generations.keys().filter_map(|topic| parser.scopes.topic(topic).ok());
+        let dependencies = Dependencies::of_export(topics, parser.scopes.table());
         // In a full export, `--into cold` archives more lines than the default does, so neither may resume the other's import.
         let options = if header.source.is_some() { format!("{:?}", self.tier) } else { self.is_warm().to_string() };
-        let mut summary = self.write(self.input.import_id(None, &options), &dependencies, lines, origin).await?;
-        if let Some(restore) = origin.restore {
+        let mut summary = self.write(self.input.import_id(None, &options), &dependencies, parser, key_source).await?;
+        if let Some(restore) = key_source.restore {
             summary.removed = Some(restore::end(self.home, restore).await?);
         }
         dependencies.verify(self.home).await?;
@@ -138,7 +139,7 @@ impl Import<'_> {
         end: &EndMarker,
         source: Option<&SourceHome>,
         mut scopes: Scopes,
-    ) -> anyhow::Result<Lines> {
+    ) -> anyhow::Result<ExportParser> {
         let (is_same_home, is_warm) = (header.home == self.home.name, self.is_warm());
         if let Some(source) = source {
             let state = self.home.home_state().await?;
@@ -150,13 +151,14 @@ impl Import<'_> {
         }
         checks::check_digests(header, end, is_warm, self.home.connection.secret_id(), &scopes, self.report)?;
         let (tables, drop_horizon_ms) = (restore::importable_tables(self.home).await?, self.home.connection.times().await?.horizon_ms);
-        let full = source.map(|_| FullState { tables, is_same_home, archives_done: self.tier == Some(Tier::Cold), drop_horizon_ms });
-        let lines = Lines::new(end, scopes, self.home.connection.times().await?.now_ms, is_warm, full);
+        let restore_settings =
+            source.map(|_| RestoreSettings { tables, is_same_home, archives_done: self.tier == Some(Tier::Cold), drop_horizon_ms });
+        let parser = ExportParser::new(end, scopes, self.home.connection.times().await?.now_ms, is_warm, restore_settings);
         if !(is_warm || source.is_some() || end.entities > 0) {
-            return Ok(lines);
+            return Ok(parser);
         }
-        let lines = damage::check_lines(self.home, lines, self.input.read()?).await?;
-        self.input.check_unchanged().map(|()| lines)
+        let parser = damage::check_lines(self.home, parser, self.input.read()?).await?;
+        self.input.check_unchanged().map(|()| parser)
     }
 
     /// Parses the whole file. Warm keys take effect as they are written, so the whole file must be valid before the first one is.
@@ -166,7 +168,13 @@ impl Import<'_> {
         self.input.check_unchanged().map(|()| parser)
     }
 
-    async fn write(&mut self, id: Uuid, dependencies: &Dependencies, parser: impl Parser, origin: Origin) -> anyhow::Result<Summary> {
+    async fn write(
+        &mut self,
+        id: Uuid,
+        dependencies: &Dependencies,
+        parser: impl Parser,
+        key_source: KeySource,
+    ) -> anyhow::Result<Summary> {
         let tier = self.tier.unwrap_or(Tier::Cold);
         if dependencies.begin(self.home, id, tier).await? {
             (self.report)(Event::StartingOver);
@@ -176,7 +184,7 @@ impl Import<'_> {
         let mut chunks = chunk::parse_ahead(parser, self.input.read()?, writer.resume_at, tier);
         while let Some(chunk) = chunks.recv().await {
             let chunk = self.discard_if_rejected(&writer, chunk).await?;
-            self.write_rows(&chunk, origin.restore, &mut summary).await.map_err(|error| damage::in_chunk(error, &chunk))?;
+            self.write_rows(&chunk, key_source.restore, &mut summary).await.map_err(|error| damage::in_chunk(error, &chunk))?;
             // A resumed restore passes over the staged keys again, and must not move the recorded position back.
             writer.write(self.home, &chunk.keys, chunk.end.max(writer.resume_at)).await?;
             summary.keys += chunk.keys.len() as u64;
@@ -187,7 +195,7 @@ impl Import<'_> {
         if tier == Tier::Cold {
             self.discard_if_rejected(&writer, self.input.check_unchanged()).await?;
         }
-        summary.new_keys = writer.finish(self.home, origin).await?;
+        summary.new_keys = writer.finish(self.home, key_source).await?;
         Ok(summary)
     }
 

@@ -14,8 +14,8 @@ use crate::reader::SourceHome;
 use crate::writer::Restore;
 use crate::{Error, HomeTopic, Session};
 
-/// Each import marks its rows in `dedup.imported`. One transaction of [`end`] reads this many marks.
-const MARKS: i32 = 1_000;
+/// An import records each of its rows in `dedup.imported`. One transaction of [`end`] reads this many of those entries.
+const SWEEP_BATCH: i32 = 1_000;
 
 /// Which homes import the rows of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub enum TableScope {
 }
 
 /// A restore that has begun.
-pub struct Begun {
+pub struct StartedRestore {
     pub restore: Restore,
     /// The home's topics, including those of the export.
     pub topics: Vec<HomeTopic>,
@@ -43,8 +43,9 @@ pub async fn importable_tables(home: &Session) -> Result<BTreeMap<String, TableS
     home.client().query(sql, &[]).await?.iter().map(table).collect()
 }
 
-/// Writes the export's topics and raises the home's epoch, so that new fences exceed the imported ones. With `dry_run` it changes nothing.
-pub async fn begin(home: &mut Session, header: &Header, source: &SourceHome, dry_run: bool) -> Result<Begun, Error> {
+/// Writes the export's topics and raises the home's epoch (the high bits of its fences), so that new fences exceed the imported ones. With
+/// `dry_run` it changes nothing.
+pub async fn begin(home: &mut Session, header: &Header, source: &SourceHome, dry_run: bool) -> Result<StartedRestore, Error> {
     home.exclude_reshard().await?;
     let tx = home.connection.client.transaction().await?;
     let sql = "SELECT status, source, run, kept FROM dedup.restore_begin_v1($1, $2, $3, $4, $5) /* dedup: import */";
@@ -61,7 +62,7 @@ pub async fn begin(home: &mut Session, header: &Header, source: &SourceHome, dry
     } else {
         tx.commit().await?
     }
-    Ok(Begun { restore: Restore { source: row.try_get(1)?, run: row.try_get(2)? }, topics, kept_topics: row.try_get(3)? })
+    Ok(StartedRestore { restore: Restore { source: row.try_get(1)?, run: row.try_get(2)? }, topics, kept_topics: row.try_get(3)? })
 }
 
 /// Removes what earlier imports of the same home wrote and this one did not contain. Returns the number of rows.
@@ -71,7 +72,7 @@ pub async fn end(home: &Session, restore: Restore) -> Result<u64, Error> {
         let mut next = Some(Uuid::nil());
         while let Some(after) = next {
             let sql = "SELECT last, removed FROM dedup.restore_sweep_v1($1, $2, $3, $4) /* dedup: import */";
-            let row = home.query_with_lock_retry(sql, &[&restore.source, &table, &after, &MARKS]).await?;
+            let row = home.query_with_lock_retry(sql, &[&restore.source, &table, &after, &SWEEP_BATCH]).await?;
             next = row.try_get(0)?;
             removed += u64::from(row.try_get::<_, i32>(1)?.unsigned_abs());
         }
@@ -87,8 +88,8 @@ pub async fn begin_replacement(home: &Session) -> Result<(), Error> {
     home.exchange_map(&OwnershipMap::default(), Report::Nothing).await.map(drop)
 }
 
-/// Ends what [`begin_replacement`] began, and takes over the export's prefix moves and ownership map, if it has them. Returns why the home
-/// stays suspended, if it does.
+/// Ends what [`begin_replacement`] began. Takes over the export's record of which homes own each prefix (its ownership map) and of moves by
+/// `dedup reshard`, if it has them. Returns why the home stays suspended, if it does.
 pub async fn end_replacement(home: &Session, source: &SourceHome, exported_ms: i64) -> Result<Option<String>, Error> {
     let (own, exported) = (home.home_state().await?, source.state.as_deref());
     let map = exported.map(HomeState::knowledge).unwrap_or_default();

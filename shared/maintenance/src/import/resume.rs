@@ -1,4 +1,4 @@
-//! Decides whether an import may resume, and detects changes that would make its records wrong.
+//! Decides whether an interrupted import may resume, and detects changes to topics or routing that would make its records wrong.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ fn describe(topic: &HomeTopic) -> String {
 }
 
 impl Dependencies {
-    /// For an export. It has the times of its keys, so its import can resume after any pause.
+    /// Returns the dependencies of an export. An export has the times of its keys, so its import can resume after any pause.
     pub(super) fn of_export<'t>(topics: impl IntoIterator<Item = &'t HomeTopic>, table: &HomeTable) -> Self {
         let names = |prefix| table.homes_of(prefix).unwrap_or_default().iter().map(|home| &table.get(*home).name).collect::<Vec<_>>();
         let routes: BTreeMap<_, _> = table.known_prefixes().into_iter().map(|prefix| (prefix, names(prefix))).collect();
@@ -31,7 +31,8 @@ impl Dependencies {
         Self { topics, routes: format!("{routes:?}"), pause_max_ms: i64::MAX }
     }
 
-    /// For a list of keys. The window of a key without a time starts when it is read, so a long pause would use up much of it.
+    /// Returns the dependencies of a list of keys. The window of a key without a time starts when it is read, so a long pause would use up
+    /// much of it.
     pub fn of_keys(topic: &HomeTopic, table: &HomeTable) -> Self {
         Self { pause_max_ms: topic.window_ms / 100, ..Self::of_export([topic], table) }
     }

@@ -1,5 +1,5 @@
-//! Reads the records of archives, the compact form of old segments (partitions of `dedup.claims`). An archive stores only digests, so the
-//! keys themselves are joined from `dedup.claim_texts`.
+//! Reads the records of archives, the compact form of old segments (partitions of `dedup.claims`). An archive stores only the digests
+//! (hashes) of keys, so the original keys are joined from `dedup.claim_texts`.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -7,7 +7,7 @@ use dedup_core::{Digest, Key72};
 use dedup_store::janitor::archive::{ArchiveReader, ArchivedKey, Class};
 use tokio_postgres::{Portal, Row, Transaction};
 
-use super::{KeyText, Page, PageSink, ROWS, Record, RecordId, Snapshot};
+use super::{OriginalKey, Page, PageSink, ROWS, Record, RecordId, Snapshot};
 use crate::Error;
 
 impl Snapshot<'_> {
@@ -21,8 +21,9 @@ impl Snapshot<'_> {
         Ok(())
     }
 
-    /// Returns the archive's forgotten keys. Archives never change, so these are listed in `dedup.tombstones`, under the negated archive
-    /// number. If it was built from a segment (level 0), that segment's tombstones apply too until the janitor has moved them.
+    /// Returns the archive's forgotten keys. Archives never change, so `dedup.tombstones` lists these keys, with the negated archive number
+    /// in the column `place`. If the archive was built from a segment (level 0), that segment's tombstones apply too until the janitor has
+    /// moved them.
     async fn forgotten(&self, archive: i32) -> Result<HashSet<Key72>, Error> {
         let sql = "SELECT t.digest FROM dedup.archives a
                      JOIN dedup.tombstones t ON t.place IN (-a.archive_id, CASE a.level WHEN 0 THEN a.inputs[1] END)
@@ -35,7 +36,8 @@ impl Snapshot<'_> {
         let sql = "SELECT topic_id, grp, key, digest FROM dedup.claim_texts
                     WHERE key IS NOT NULL AND ($1::int IS NULL OR topic_id = $1 AND ($2::text IS NULL OR grp = $2))
                     ORDER BY digest /* dedup: export */";
-        let mut texts = Texts { portal: Some(self.tx.bind(sql, &[&self.scope.topic, &self.scope.group]).await?), rows: VecDeque::new() };
+        let mut original_keys =
+            OriginalKeyCursor { portal: Some(self.tx.bind(sql, &[&self.scope.topic, &self.scope.group]).await?), rows: VecDeque::new() };
         loop {
             let keys = archive.next(&self.tx, self.horizon_ms).await?;
             if keys.is_empty() {
@@ -43,14 +45,14 @@ impl Snapshot<'_> {
             }
             let mut records = Vec::with_capacity(keys.len());
             for ArchivedKey { key, class, details } in keys {
-                let text = texts.take(&self.tx, key).await?;
-                if self.scope.topic.is_none() || text.is_some() {
+                let original_key = original_keys.take(&self.tx, key).await?;
+                if self.scope.topic.is_none() || original_key.is_some() {
                     let (id, expires_ms, failed, has_result) =
                         (RecordId::Short(key), class.expires_ms, class.is_failed(), class.has_result());
                     let first_seen_ms = details.inbox.map_or(from_ms, |inbox| inbox.first_seen_ms);
                     records.push(Record {
                         id,
-                        text,
+                        original_key,
                         first_seen_ms,
                         expires_ms,
                         failed,
@@ -70,24 +72,24 @@ fn short_digest(row: &Row, column: usize) -> Result<Key72, Error> {
     Ok(Key72::of(&Digest(row.try_get(column)?)))
 }
 
-/// The texts of keys in digest order. Those of archived records remain if their topic has `keep_key = "always"`.
-struct Texts {
+/// Reads the original keys in digest order. Those of archived records remain if their topic has `keep_key = "always"`.
+struct OriginalKeyCursor {
     /// `None` after the last row.
     portal: Option<Portal>,
-    rows: VecDeque<(Key72, Option<KeyText>)>,
+    rows: VecDeque<(Key72, Option<OriginalKey>)>,
 }
 
-impl Texts {
+impl OriginalKeyCursor {
     /// Keys must be taken in digest order.
-    async fn take(&mut self, tx: &Transaction<'_>, key: Key72) -> Result<Option<KeyText>, Error> {
+    async fn take(&mut self, tx: &Transaction<'_>, key: Key72) -> Result<Option<OriginalKey>, Error> {
         loop {
             match (self.rows.front(), &self.portal) {
                 (Some((next, _)), _) if *next < key => drop(self.rows.pop_front()),
-                (Some((next, _)), _) if *next == key => return Ok(self.rows.pop_front().and_then(|(_, text)| text)),
+                (Some((next, _)), _) if *next == key => return Ok(self.rows.pop_front().and_then(|(_, original_key)| original_key)),
                 (Some(_), _) | (None, None) => return Ok(None),
                 (None, Some(portal)) => {
                     for row in &tx.query_portal(portal, ROWS).await? {
-                        self.rows.push_back((short_digest(row, 3)?, KeyText::decode(row)?));
+                        self.rows.push_back((short_digest(row, 3)?, OriginalKey::decode(row)?));
                     }
                     self.portal.take_if(|_| self.rows.is_empty());
                 }

@@ -18,12 +18,12 @@ use tokio_postgres::{IsolationLevel, Row, RowStream, Transaction};
 use uuid::Uuid;
 
 use self::record::Segment;
-pub use self::record::{KeyText, Record, RecordId, RecordRow};
+pub use self::record::{OriginalKey, Record, RecordId, RecordRow};
 use crate::{Error, HomeTopic, Session};
 
 /// Records that are read at a time.
 const ROWS: i32 = 5_000;
-/// Entities that are read at a time, each with up to 256 events.
+/// Entities (instances of state machines) that are read at a time, each with up to 256 events.
 const ENTITIES: i32 = 500;
 /// Rows of other tables that are read at a time.
 const TABLE_ROWS: i32 = 200;
@@ -35,15 +35,15 @@ const ATTEMPTS: usize = 10;
 /// Selects what is read. The default is the whole home.
 #[derive(Debug, Clone, Default)]
 pub struct ReadScope {
-    /// Only the records whose key is stored as text, with the topic of this number.
+    /// Only the records of the topic with this number. That needs their original keys, because a hash does not reveal the topic.
     pub topic: Option<i32>,
     /// Only this group of that topic.
     pub group: Option<String>,
 }
 
 impl ReadScope {
-    /// Whether it also includes state machine entities, the other tables, and recently expired records. Those may still conflict with a
-    /// grant that another home has not reported yet.
+    /// Whether the whole home is read, which includes entities, the other tables, and recently expired records. Those records may still
+    /// conflict with a `first` verdict that another home gave in this one's place and has not reported yet.
     pub fn is_full(&self) -> bool {
         self.topic.is_none()
     }
@@ -54,11 +54,11 @@ impl ReadScope {
 pub struct SourceHome {
     /// Identifies its database.
     pub id: Uuid,
-    /// The highest epoch (the leading part) of its fences.
+    /// The highest epoch of its fences: their high bits, which rise after a restore.
     pub epoch: i32,
     /// A JSON array of its topics and machines.
     pub topics: Box<RawValue>,
-    /// Its prefixes, moves and ownership map. Earlier versions did not export them.
+    /// Its prefixes, and its record of the other homes and of `dedup reshard`. Earlier versions did not export them.
     #[serde(default)]
     pub state: Option<Box<HomeState>>,
     /// Its `DeploymentId`, in hexadecimal. Earlier versions did not export it.
@@ -130,8 +130,9 @@ impl<'a> Snapshot<'a> {
         tx.batch_execute(limits).await?;
         let sql = "SELECT segment_id, origin_ms, state = 'frozen' FROM dedup.segments
                     WHERE state IN ('open', 'sealed', 'frozen') ORDER BY 1 /* dedup: export */";
-        let segment = |row: &Row| Ok(Segment { id: row.try_get(0)?, origin_ms: row.try_get(1)?, is_frozen: row.try_get(2)? });
+        let segment = |row: &Row| Ok(Segment { id: row.try_get(0)?, base_time_ms: row.try_get(1)?, is_frozen: row.try_get(2)? });
         let segments = tx.query(sql, &[]).await?.iter().map(segment).collect::<Result<_, Error>>()?;
+        // `parted` means that the segment's partitions still exist. A `prepared` segment has not been used yet.
         let sql = "SELECT dedup.now_ms(), ARRAY(
                      SELECT segment_id FROM dedup.segments
                       WHERE parted AND state <> 'prepared' AND to_regclass('dedup.results_s' || segment_id) IS NOT NULL

@@ -8,10 +8,11 @@ use uuid::Uuid;
 use super::{Page, PageSink, ROWS, Snapshot};
 use crate::Error;
 
-/// A row of `dedup.claims`, with the field names of the SQL type `dedup.fact`. Times are in ms. `expires` is the end of the window, and
-/// `ends` is the end of the lease, or the time of the completion or release. `meta` packs the state, flags and attempt.
+/// A row of `dedup.claims`. `digest` is the hash of its key. Times are in ms. `expires` is the end of the window, and `ends` is the end of
+/// the lease, or the time of the completion or release. `meta` packs the state, flags and attempt.
 ///
-/// This is part of the export format, so a new field needs `#[serde(default)]`.
+/// This is part of the export format, so a new field needs `#[serde(default)]`. SQL reads it as the type `dedup.fact`, so the field names
+/// must match that type.
 #[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
 pub struct RecordRow {
     digest: Uuid,
@@ -25,16 +26,16 @@ pub struct RecordRow {
 }
 
 impl RecordRow {
-    /// In a query, these follow the three columns of [`KeyText`].
+    /// In a query, these follow the three columns of [`OriginalKey`].
     const COLUMNS: &str = "c.digest, c.fence, c.request_hash, c.fingerprint, c.first_seen, c.expires, c.ends, c.meta";
 
-    /// Returns the fingerprint and inbox receipt that an archive would keep.
+    /// Returns the optional fields that an archive, the compact form of an old segment, would keep: the fingerprint and inbox receipt.
     pub fn details(&self) -> KeyDetails {
         KeyDetails::of_record(self.fingerprint, dedup_core::Record::unpack_request(self.request_hash, self.meta).1, self.first_seen)
     }
 
-    fn decode(row: &Row, origin_ms: i64) -> Result<Self, Error> {
-        let time = |column: usize| row.try_get(column).map(|stored| decode_time(origin_ms, stored));
+    fn decode(row: &Row, base_time_ms: i64) -> Result<Self, Error> {
+        let time = |column: usize| row.try_get(column).map(|stored| decode_time(base_time_ms, stored));
         Ok(Self {
             digest: row.try_get(3)?,
             fence: row.try_get(4)?,
@@ -65,16 +66,16 @@ impl RecordId {
     }
 }
 
-/// The stored text of a record's key.
+/// A record's key before hashing, with its topic and group. The home stores it only as long as the topic's `keep_key` says.
 #[derive(Debug)]
-pub struct KeyText {
+pub struct OriginalKey {
     /// The topic's number in the home.
     pub topic: i32,
     pub group: String,
     pub key: String,
 }
 
-impl KeyText {
+impl OriginalKey {
     /// Reads the first three columns.
     pub(super) fn decode(row: &Row) -> Result<Option<Self>, Error> {
         let Some(topic) = row.try_get(0)? else { return Ok(None) };
@@ -86,7 +87,7 @@ impl KeyText {
 #[derive(Debug)]
 pub struct Record {
     pub id: RecordId,
-    pub text: Option<KeyText>,
+    pub original_key: Option<OriginalKey>,
     /// For an archived record without an inbox receipt, this is the earliest time in its archive.
     pub first_seen_ms: i64,
     pub expires_ms: i64,
@@ -102,18 +103,19 @@ pub struct Record {
 /// A segment that lookups read.
 pub(super) struct Segment {
     pub id: i32,
-    /// Its rows store times relative to this.
-    pub origin_ms: i64,
-    /// Its rows no longer change, so its forgotten keys are listed in `dedup.tombstones`.
+    /// Its rows store times relative to this (the column `origin_ms`).
+    pub base_time_ms: i64,
+    /// It is being archived and its rows no longer change, so `dedup.tombstones` lists its forgotten keys, with its id as their `place`.
     pub is_frozen: bool,
 }
 
 impl Snapshot<'_> {
     pub(super) async fn read_segment(&self, segment: &Segment, sink: &mut impl PageSink) -> Result<(), Error> {
-        let (Segment { id, origin_ms, is_frozen }, columns) = (segment, RecordRow::COLUMNS);
+        let (Segment { id, base_time_ms, is_frozen }, columns) = (segment, RecordRow::COLUMNS);
         // As in a lookup, a frozen segment contributes only done records that have not been forgotten.
         let forgotten = format!("SELECT 1 FROM dedup.tombstones t WHERE t.digest = c.digest AND t.place = {id}");
         let is_visible = if *is_frozen { format!("dedup.is_done(c.meta) AND NOT EXISTS ({forgotten})") } else { "true".into() };
+        // The view `dedup.all_texts` has the original keys.
         let sql = format!(
             "SELECT x.topic_id, x.grp, x.key, {columns}
                FROM dedup.claims_s{id} c
@@ -127,22 +129,22 @@ impl Snapshot<'_> {
             if rows.is_empty() {
                 return Ok(());
             }
-            let records = rows.iter().filter_map(|row| self.record(row, *origin_ms).transpose());
+            let records = rows.iter().filter_map(|row| self.record(row, *base_time_ms).transpose());
             sink(Page::Records(records.collect::<Result<_, _>>()?)).await?;
         }
     }
 
     /// Returns `None` for a record that had expired by the snapshot's `horizon_ms`. An open claim never counts as expired, because its
     /// topic may hold it in doubt.
-    fn record(&self, found: &Row, origin_ms: i64) -> Result<Option<Record>, Error> {
-        let row = RecordRow::decode(found, origin_ms)?;
+    fn record(&self, found: &Row, base_time_ms: i64) -> Result<Option<Record>, Error> {
+        let row = RecordRow::decode(found, base_time_ms)?;
         let Some((state, outcome, _, has_result, _)) = dedup_core::Record::unpack_meta(row.meta) else { return Ok(None) };
         if row.expires <= self.horizon_ms && !matches!(state, State::InProgress | State::InDoubt) {
             return Ok(None);
         }
         Ok(Some(Record {
             id: RecordId::Digest(Digest(row.digest)),
-            text: KeyText::decode(found)?,
+            original_key: OriginalKey::decode(found)?,
             first_seen_ms: row.first_seen,
             expires_ms: row.expires,
             failed: outcome == Outcome::Failed,

@@ -10,10 +10,10 @@ use tokio_postgres::Client;
 
 use crate::Error;
 
-/// A copy, and the deployment from which it was made.
+/// The deployment id of a copy, and that of the deployment from which it was made.
 struct Lineage {
     id: Vec<u8>,
-    origin: Vec<u8>,
+    original_id: Vec<u8>,
 }
 
 /// Moves the home into a deployment of its own, which it shares with those of the `others` that were copied with it.
@@ -22,9 +22,10 @@ struct Lineage {
 /// # Errors
 /// The home cannot be changed.
 pub async fn separate(owner: &PgTarget, others: &[HomeLogin]) -> Result<DeploymentId, Error> {
-    let (ids, origins): (Vec<_>, Vec<_>) = lineages(others).await.into_iter().flatten().map(|copy| (copy.id, copy.origin)).unzip();
+    let (ids, original_ids): (Vec<_>, Vec<_>) =
+        lineages(others).await.into_iter().flatten().map(|copy| (copy.id, copy.original_id)).unzip();
     let sql = "SELECT dedup.become_copy_v1($1, $2) /* dedup: recover */";
-    let id: Vec<u8> = connect_once(owner).await?.query_one(sql, &[&ids, &origins]).await?.try_get(0)?;
+    let id: Vec<u8> = connect_once(owner).await?.query_one(sql, &[&ids, &original_ids]).await?.try_get(0)?;
     Ok(DeploymentId(id.try_into().unwrap_or_default()))
 }
 
@@ -37,7 +38,7 @@ pub async fn join_copy(owner: &PgTarget, others: &[HomeLogin]) -> Result<(), Err
     let Some([first, rest @ ..]) = lineages.as_deref() else { return Ok(()) };
     if rest.iter().all(|other| other.id == first.id) {
         let sql = "SELECT dedup.join_copy_v1($1, $2) /* dedup: migrate */";
-        connect_once(owner).await?.execute(sql, &[&first.id, &first.origin]).await?;
+        connect_once(owner).await?.execute(sql, &[&first.id, &first.original_id]).await?;
     }
     Ok(())
 }
@@ -53,11 +54,12 @@ async fn lineage(login: &HomeLogin) -> Option<Option<Lineage>> {
         (connected, _) => connected,
     };
     let row = client.ok()?.query_one("SELECT copy_id, copy_of FROM dedup.copy_v1() /* dedup: recover */", &[]).await.ok()?;
-    let (id, origin): (Option<Vec<u8>>, Option<Vec<u8>>) = (row.try_get(0).ok()?, row.try_get(1).ok()?);
-    Some(id.zip(origin).map(|(id, origin)| Lineage { id, origin }))
+    let (id, original_id): (Option<Vec<u8>>, Option<Vec<u8>>) = (row.try_get(0).ok()?, row.try_get(1).ok()?);
+    Some(id.zip(original_id).map(|(id, original_id)| Lineage { id, original_id }))
 }
 
-/// Returns the lines that a plan adds for a copy. Fails if instances use the database, because it may then be the original.
+/// Returns the lines that the printed recovery plan adds for a copy. Fails if instances use the database, because it may then be the
+/// original.
 pub(super) async fn plan(owner: &Client, stored: &StoredState, others: &[HomeLogin]) -> Result<Vec<String>, Error> {
     // `dedup.feeds` has instances' heartbeats. A restored database that has not served yet (`is_reopened`) still has its original's.
     let sql = "SELECT (SELECT string_agg(DISTINCT instance, ', ') FROM dedup.feeds WHERE heard_ms > dedup.now_ms() - 10000),

@@ -1,8 +1,8 @@
-//! Brings a restored home back into service.
+//! `dedup recover`: brings a home back into service after its database was restored from a backup.
 //!
-//! A recovery repairs the schema, and copies back the records that `dedup reshard` has moved to this home since the backup. It then raises
-//! the home's epoch, which forms the high bits of its fences, so that no fence repeats. An outdated home stays suspended until the last
-//! step, so an interrupted recovery can be repeated.
+//! A recovery repairs the schema, and copies back the records that `dedup reshard` has moved to this home since the backup (a refill). It
+//! then raises the home's epoch, which forms the high bits of its fences, so that no fence repeats. An outdated home stays suspended
+//! (rejects requests) until the last step, so an interrupted recovery can be repeated.
 //!
 //! The ownership map (`OwnershipMap`) has each prefix's homes and each home's progress. A `Survey` reads it from all reachable homes.
 
@@ -137,8 +137,8 @@ impl Recovery<'_> {
         Err(Error::Refused(why.into()))
     }
 
-    /// Records the home's prefixes and moves, and lets it serve requests again. `lost_from_ms` is the start of the acknowledged loss. Returns the
-    /// new epoch.
+    /// Records the home's prefixes and moves, and lets it serve requests again. `lost_from_ms` is the start of the acknowledged loss.
+    /// Returns the new epoch.
     async fn resume(&self, own: &StoredState, missed: &[&PrefixMove], lost_from_ms: Option<i64>) -> Result<i32, Error> {
         let map = &own.state.map;
         let row = |moved: &&PrefixMove| RecordedMove::switched(moved, &self.home.name);

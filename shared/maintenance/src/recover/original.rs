@@ -1,4 +1,5 @@
-//! Detects that the database to be recovered is a copy whose original is still in use.
+//! Detects that the database given to `dedup recover` is a restored copy whose original is still in use. Recovering the copy would make the
+//! original reject requests.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ const RECENT_MS: i64 = 10_000;
 const READS: usize = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Returns the server of another database that is serving the home, as far as Redis and the other homes show.
-/// `known` is what they showed a moment ago.
+/// Returns the address of another server that is serving the home, as far as Redis and the other homes show. `own` is the state of the
+/// database to recover, and `known` is what Redis and the homes showed a moment ago.
 pub(super) async fn serving_server(
     own: &StoredState,
     known: &OwnershipMap,

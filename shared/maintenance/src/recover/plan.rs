@@ -1,4 +1,5 @@
-//! Finds out what `dedup recover` would change in a restored home, and which keys may be lost, without changing anything.
+//! Finds out what `dedup recover` would change in a restored home, and which keys may be lost, without changing anything. It compares the
+//! home's own `StoredState` with a `Survey`: what all reachable homes have recorded of each other's progress.
 
 use std::fmt;
 
@@ -11,7 +12,7 @@ use tokio_postgres::Client;
 use super::{copy, original};
 use crate::Error;
 
-/// The epoch is the leading part of a fence, and has 8 bits.
+/// A recovery raises the home's epoch, the high 8 bits of its fences, so that no fence repeats.
 const EPOCH_MAX: i32 = 255;
 
 /// What a recovery knows about lost keys.
@@ -33,8 +34,9 @@ impl LossReport {
         }
         // A `Run` is the time during which one Postgres process served the home, so a second run in one epoch means a restart.
         let runs = own.state.runs.iter().filter(|run| run.epoch == own.state.position.epoch);
-        // A witness is another home that has been running since before this one restarted, and so would know of lost progress. A home that
-        // has restarted as well may have been restored together with this one.
+        // A witness is another home that has been running since before this one restarted (`opened_with_ms`), and so would know of lost
+        // progress. A home that has restarted as well may have been restored together with this one. `is_reopened` means that a home has
+        // not served since its restart.
         let is_witness = |other: &StoredState| {
             other.state.name != own.state.name
                 && !other.is_reopened

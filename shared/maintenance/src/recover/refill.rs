@@ -1,5 +1,5 @@
-//! Refills a home whose backup predates a move of a prefix (`dedup reshard`). The prefix's old home (the source) and each new home (a
-//! target) keep all completed records from before the move, so any of them can supply these.
+//! Copies records back into a restored home whose backup predates a move of a prefix (`dedup reshard`). The prefix's old home (the source)
+//! and each new home (a target) keep all completed records from before the move, so any of them can supply these.
 
 use dedup_core::PrefixMove;
 use dedup_store::ownership::{StoredState, Survey};
@@ -10,7 +10,8 @@ use super::Recovery;
 use crate::Error;
 use crate::copy::{Purpose, copy};
 
-/// Returns the time up to which a home has the source's records. `moved.touched_ms` is when the prefix was handed over.
+/// Returns the time up to which a home has the source's records. `moved.touched_ms` is when the prefix was handed over (switched), and
+/// `home.checkpoint_ms` is when the home last recorded its progress.
 fn complete_until_ms(home: &StoredState, moved: &PrefixMove) -> i64 {
     if home.state.has_switched(moved) {
         moved.touched_ms.min(home.lost_from_ms.unwrap_or(i64::MAX))
@@ -27,7 +28,7 @@ impl Recovery<'_> {
         let prefix = &moved.prefix;
         let others: Vec<&String> = moved.homes.iter().chain([&moved.source]).filter(|name| **name != self.home.name).collect();
         let reachable = || others.iter().filter_map(|name| survey.stored(name));
-        // The source is last, so it wins a tie. Only it may still have this home's entities and open claims.
+        // The source is last, so it wins a tie. Only the source may still have this home's state machine entities and open claims.
         let best = reachable().max_by_key(|home| (complete_until_ms(home, moved), home.state.has_switched(moved)));
         let until_ms = best.into_iter().chain([own]).map(|home| complete_until_ms(home, moved)).max().unwrap_or(0);
         let missing = others.iter().find(|name| self.table.id_of(name).is_some() && survey.stored(name).is_none());

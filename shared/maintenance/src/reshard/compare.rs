@@ -1,4 +1,5 @@
-//! Checks that a prefix's new homes (the targets) have the completed records and entities of its old home, before they take over.
+//! Checks that a prefix's new homes (the targets) have the completed records and state machine entities of its old home (the source),
+//! before `dedup reshard` hands the prefix over.
 
 use std::collections::HashSet;
 
@@ -9,11 +10,11 @@ use super::{Reshard, ReshardStep};
 use crate::reader::{Page, ReadScope, Record, RecordId, read};
 use crate::{Error, Session};
 
-/// One in this many archived records is looked up. Archives are verified when they are built, and have checksums.
+/// One in this many archived (old, compacted) records is looked up. Archives are verified when they are built, and have checksums.
 const ARCHIVE_SAMPLE: usize = 1_000;
 /// A target skips records that have expired by its own clock.
 const CLOCK_SKEW_MS: i64 = 5_000;
-/// The most missing digests to collect. It far exceeds the records that can change between `catch_up` and the snapshot.
+/// The most missing digests (key hashes) to collect. It far exceeds the records that can change between `catch_up` and the snapshot.
 const MISSING_MAX: usize = 1_000_000;
 
 impl Reshard {

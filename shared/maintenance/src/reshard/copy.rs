@@ -1,4 +1,5 @@
-//! Starts the move of a prefix, and copies a snapshot of its old home (the source) to its new homes (the targets).
+//! The first step of `dedup reshard`: starts the move of a prefix, and copies a snapshot of its old home (the source) to its new homes (the
+//! targets).
 
 use futures_util::future::try_join_all;
 use tokio_postgres::GenericClient;
@@ -9,7 +10,7 @@ use crate::copy::{Purpose, copy};
 use crate::{Error, Session};
 
 impl Reshard {
-    /// Makes a new copy.
+    /// Copies the source from the beginning, and discards any earlier copy.
     pub(super) async fn copy(&mut self) -> Result<(), Error> {
         let run = self.begin().await?;
         copy(&mut self.source, &mut self.targets, run, Purpose::Move, |copied| (self.report)(ReshardStep::Copied(copied))).await?;
@@ -38,8 +39,8 @@ impl Reshard {
     }
 }
 
-/// Labels the targets' current state with a new random position, first in the targets and then in the source. A home that is restored to
-/// an earlier state afterwards has a position that the others do not recognize.
+/// Marks how far the copy has come with a new random label (the `position` in `dedup.moves`), first in the targets and then in the source.
+/// A home that is restored to an earlier state afterwards has a label that the others do not recognize.
 pub(super) async fn record_position(source: &impl GenericClient, targets: &[Session]) -> Result<(), Error> {
     let row =
         source.query_one("SELECT run, position FROM dedup.moves WHERE state IN ('copying', 'copied') /* dedup: reshard */", &[]).await?;

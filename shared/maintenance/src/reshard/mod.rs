@@ -1,4 +1,4 @@
-//! Moves a prefix from one home to its shards while it is in use.
+//! `dedup reshard`: moves a prefix from one home to one or more others (its shards) while it is in use.
 //!
 //! The old home (the source) logs its changes while a snapshot is copied to the new homes (the targets). The targets then catch up, and one
 //! short transaction in the source sends the last changes and hands the prefix over (the switch). Each step records its progress in
@@ -20,7 +20,7 @@ use uuid::Uuid;
 use crate::writer::drop_unused_staging;
 use crate::{Error, Session, check_hosts};
 
-/// Digests that one transaction of the clean-up reads.
+/// The keys that one transaction of the clean-up reads.
 const CLEAN_UP_DIGESTS: i32 = 1_000;
 /// How long to try locking the tables to create their triggers, and to drop them.
 const TRIGGERS_ON_WITHIN: Duration = Duration::from_secs(30);
@@ -64,15 +64,15 @@ pub enum ReshardStep {
     Switched(Duration),
 }
 
-/// A move's row in one home.
-struct Recorded {
+/// A move's row of `dedup.moves` in one home.
+struct MoveRow {
     state: String,
     homes: Vec<String>,
     position: Option<Uuid>,
     previous_position: Option<Uuid>,
 }
 
-impl Recorded {
+impl MoveRow {
     fn is_switched(&self) -> bool {
         matches!(self.state.as_str(), "switched" | "done")
     }
@@ -85,7 +85,7 @@ impl Reshard {
     /// The move is not possible now, or a connection failed. The prefix stays in use, and the move can be repeated.
     pub async fn run(mut self) -> Result<(), Error> {
         let recorded = self.lock().await?;
-        if !recorded.as_ref().is_some_and(Recorded::is_switched) {
+        if !recorded.as_ref().is_some_and(MoveRow::is_switched) {
             self.check_preconditions().await?;
             if !self.resume(recorded).await? {
                 self.copy().await?;
@@ -102,11 +102,11 @@ impl Reshard {
     }
 
     /// Returns whether the copy of an earlier run is complete and can be used.
-    async fn resume(&mut self, recorded: Option<Recorded>) -> Result<bool, Error> {
+    async fn resume(&mut self, recorded: Option<MoveRow>) -> Result<bool, Error> {
         let Some(source) = recorded.filter(|source| source.state == "copied" && source.homes == self.homes) else { return Ok(false) };
         for target in &self.targets {
             let name = &target.name;
-            let matches = |copy: Recorded| source.position.is_some() && [copy.position, copy.previous_position].contains(&source.position);
+            let matches = |copy: MoveRow| source.position.is_some() && [copy.position, copy.previous_position].contains(&source.position);
             let state = target.home_state().await?;
             if !self.recorded(target).await?.is_some_and(matches) || state.suspension(&state.map).is_some() {
                 (self.report)(ReshardStep::StartingOver(format!("home {name} is not at the position that the source has recorded")));
@@ -136,7 +136,7 @@ impl Reshard {
 
     /// Excludes other moves and imports in all homes until the connections close. Returns the source's row of this move. Fails if a home is
     /// outdated.
-    async fn lock(&self) -> Result<Option<Recorded>, Error> {
+    async fn lock(&self) -> Result<Option<MoveRow>, Error> {
         for home in self.targets.iter().chain([&self.source]) {
             if home.connection.secret_id() != self.source.connection.secret_id() {
                 return Err(Error::Refused(format!(
@@ -165,11 +165,11 @@ impl Reshard {
         self.recorded(&self.source).await
     }
 
-    async fn recorded(&self, home: &Session) -> Result<Option<Recorded>, Error> {
+    async fn recorded(&self, home: &Session) -> Result<Option<MoveRow>, Error> {
         let sql = "SELECT state, homes, position, previous_position FROM dedup.moves
                     WHERE prefix = $1 AND source = $2 /* dedup: reshard */";
         let Some(row) = home.client().query_opt(sql, &[&self.prefix, &self.source.name]).await? else { return Ok(None) };
-        Ok(Some(Recorded { state: row.try_get(0)?, homes: row.try_get(1)?, position: row.try_get(2)?, previous_position: row.try_get(3)? }))
+        Ok(Some(MoveRow { state: row.try_get(0)?, homes: row.try_get(1)?, position: row.try_get(2)?, previous_position: row.try_get(3)? }))
     }
 
     async fn check_source(&self) -> Result<(), Error> {
@@ -235,7 +235,8 @@ impl Reshard {
         Ok(())
     }
 
-    /// The steps after the switch. The new ownership map activates each target that has the source's last position.
+    /// Runs the steps after the switch. Each home gets the new ownership map, the record of each prefix's homes. That activates each target
+    /// that has the source's last position.
     async fn finish(&self) -> Result<(), Error> {
         let mut map = self.source.home_state().await?.knowledge();
         let mut suspended = None;
@@ -259,7 +260,7 @@ pub async fn check_move_hosts(logins: &[HomeLogin], source: &str, homes: &[Strin
     try_join_all(involved.map(|login| check_hosts(login, warn))).await.map(drop)
 }
 
-/// Removes the entities and open claims that have left the source, and marks the move as done.
+/// Removes the state machine entities and open claims that have left the source, and marks the move as done.
 pub(crate) async fn clean_up(source: &Session, prefix: &str) -> Result<(), Error> {
     let sql = "SELECT FROM dedup.moves WHERE prefix = $1 AND state = 'switched' /* dedup: reshard */";
     let mut next = source.client().query_opt(sql, &[&prefix]).await?.map(|_| Uuid::nil());

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::copy::record_position;
 use super::{Reshard, ReshardStep, check_move_hosts};
 use crate::reader::PAGE_BYTES;
-use crate::writer::{Changes, Rows, write_rows, write_topics};
+use crate::writer::{ChangedDigests, Rows, write_rows, write_topics};
 use crate::{Error, Session};
 
 /// Changes that are sent together. The switch begins when fewer are left.
@@ -22,16 +22,16 @@ const SWITCH_ATTEMPTS: usize = 10;
 /// Lets the service recover between two attempts.
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(3);
 /// Postgres ends the session of a hung command this long after `pause_max`, which unblocks requests.
-const FROZEN_GRACE: Duration = Duration::from_millis(500);
+const HUNG_COMMAND_GRACE: Duration = Duration::from_millis(500);
 
-/// Tracks what the targets have received.
-struct Sender<'a> {
+/// Sends the source's logged changes to the targets.
+struct ChangeSender<'a> {
     targets: &'a [Session],
     /// The source's counter of topic changes when the topics were last sent.
     topics_change: Option<i64>,
 }
 
-impl Sender<'_> {
+impl ChangeSender<'_> {
     /// Sends the oldest changes. Returns about how many are left, or `None` if these were the last.
     async fn send_page(&mut self, tx: &Transaction<'_>) -> Result<Option<u64>, Error> {
         let sql = "SELECT * FROM dedup.changes_within_v1($1, $2) page_size, dedup.take_changes_v1(page_size) /* dedup: reshard */";
@@ -41,15 +41,16 @@ impl Sender<'_> {
             self.send_topics(tx).await?;
             self.topics_change = topics_change;
         }
-        let changes = Changes { replaced: row.try_get("digests")?, records: row.try_get("records")?, forgotten: row.try_get("forgotten")? };
+        let changes =
+            ChangedDigests { replaced: row.try_get("digests")?, records: row.try_get("records")?, forgotten: row.try_get("forgotten")? };
         let lines: Vec<String> = row.try_get("lines")?;
         try_join_all(self.targets.iter().map(|target| write_rows(target, Rows::Moved { changes: &changes, lines: &lines }))).await?;
         let backlog = row.try_get::<_, i64>("backlog")?.unsigned_abs();
         Ok((row.try_get::<_, i32>("taken")? == row.try_get::<_, i32>("page_size")?).then_some(backlog))
     }
 
-    /// Sends the topics and their floors: the fences below which claims count as forgotten. Returns a description of a topic that still
-    /// differs.
+    /// Sends the topics and their `floors`: for each forgotten topic or group, the fence below which its claims are invalid. `epoch` is the
+    /// high bits of the source's fences. Returns a description of a topic that still differs.
     async fn send_topics(&self, tx: &Transaction<'_>) -> Result<Option<String>, Error> {
         let row = tx.query_one("SELECT topics, floors, epoch FROM dedup.send_topics_v1() /* dedup: reshard */", &[]).await?;
         write_topics(self.targets, row.try_get(0)?, row.try_get(1)?, row.try_get(2)?).await
@@ -57,8 +58,10 @@ impl Sender<'_> {
 
     /// Blocks the source's requests, sends the rest and switches. Returns the obstacle if there is one.
     async fn hand_over(&mut self, tx: &Transaction<'_>, prefix: &str, pause_max: Duration) -> Result<Option<String>, Error> {
-        let (lock_ms, pause_ms, idle_ms) = ((pause_max / 2).as_millis(), pause_max.as_millis(), (pause_max + FROZEN_GRACE).as_millis());
-        // Every request takes the layout lock in shared mode, so holding it exclusively blocks them all.
+        let (lock_ms, pause_ms, idle_ms) =
+            ((pause_max / 2).as_millis(), pause_max.as_millis(), (pause_max + HUNG_COMMAND_GRACE).as_millis());
+        // The layout lock guards the home's list of partitions and archives. Every request takes it in shared mode, so holding it
+        // exclusively blocks them all.
         tx.batch_execute(&format!(
             "SET LOCAL lock_timeout = {lock_ms}; SET LOCAL statement_timeout = {pause_ms}; \
              SET LOCAL idle_in_transaction_session_timeout = {idle_ms}; SELECT pg_advisory_xact_lock({}) /* dedup: reshard */",
@@ -102,7 +105,7 @@ impl Reshard {
 
     /// Sends changes until none is left. Returns the source's counter of topic changes that the targets have reached.
     pub(super) async fn catch_up(&mut self) -> Result<Option<i64>, Error> {
-        let mut sender = Sender { targets: &self.targets, topics_change: None };
+        let mut sender = ChangeSender { targets: &self.targets, topics_change: None };
         loop {
             let tx = self.source.connection.client.transaction().await?;
             let backlog = sender.send_page(&tx).await?;
@@ -117,7 +120,7 @@ impl Reshard {
     async fn try_switch(&mut self) -> Result<Option<String>, Error> {
         let topics_change = self.catch_up().await?;
         let (source, pause_max) = (&mut self.source.connection, self.pause_max);
-        let mut sender = Sender { targets: &self.targets, topics_change };
+        let mut sender = ChangeSender { targets: &self.targets, topics_change };
         let (tx, began) = (source.client.transaction().await?, Instant::now());
         let too_slow = || {
             format!(

@@ -1,6 +1,7 @@
-//! Writes records into a home.
+//! Writes records into a home, for an import, `dedup reshard` or `dedup recover`.
 //!
-//! A [`KeyWriter`] takes completed keys, with only the fields that an archive keeps. [`write_rows`] takes whole rows.
+//! A [`KeyWriter`] takes completed keys, with only the fields that an archive (the compact, immutable form of old keys) keeps.
+//! [`write_rows`] takes whole rows.
 
 mod rows;
 mod segment;
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 use dedup_core::{Digest, KeyDetails};
 use uuid::Uuid;
 
-pub use self::rows::{Changes, Restore, Rows, write_rows, write_topics};
+pub use self::rows::{ChangedDigests, Restore, Rows, write_rows, write_topics};
 use self::segment::SegmentLoader;
 use self::staging::Staging;
 use crate::{Error, Session};
@@ -47,7 +48,7 @@ pub struct KeyRecord {
 
 impl KeyRecord {
     /// Raises the latest expiry that is recorded for the key's topic.
-    fn extend_use(&self, used_until_ms: &mut BTreeMap<i32, i64>) {
+    fn update_latest_expiry(&self, used_until_ms: &mut BTreeMap<i32, i64>) {
         if let Some(topic) = self.topic {
             let until_ms = used_until_ms.entry(topic).or_insert(i64::MIN);
             *until_ms = self.expires_ms.max(*until_ms);
@@ -55,10 +56,11 @@ impl KeyRecord {
     }
 }
 
-/// Facts about the source of an archive that its keys do not contain.
+/// What a new archive must record about the export or home that its keys come from.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Origin {
-    /// Keys may have been first seen later than their records say, up to this time.
+pub struct KeySource {
+    /// Keys may have been first seen later than their records say, up to this time. The record of a key that comes from another archive
+    /// has only that archive's earliest time.
     pub seen_until_ms: Option<i64>,
     /// The import of a full export that the keys belong to.
     pub restore: Option<Restore>,
@@ -102,9 +104,9 @@ impl KeyWriter {
     }
 
     /// Makes all keys take effect. Returns the number of distinct keys in the archive, or of new keys in the segment.
-    pub async fn finish(self, home: &mut Session, origin: Origin) -> Result<u64, Error> {
+    pub async fn finish(self, home: &mut Session, key_source: KeySource) -> Result<u64, Error> {
         match self.sink {
-            Sink::Archive(staging) => staging.finish(home, origin).await,
+            Sink::Archive(staging) => staging.finish(home, key_source).await,
             Sink::Segment(loader) => {
                 let loaded = loader.finish(home).await?;
                 end_import(home, self.import).await.map(|()| loaded)

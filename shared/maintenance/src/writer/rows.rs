@@ -1,5 +1,5 @@
-//! Writes whole table rows into a home, for an import, a move or a recovery. If the home already has a row, the SQL function decides which
-//! version stays.
+//! Writes whole table rows into a home, for an import, a recovery, or the move of a prefix from its old home (the source) to new ones (the
+//! targets). If the home already has a row, the SQL function decides which version stays.
 
 use futures_util::future::try_join_all;
 use uuid::Uuid;
@@ -15,10 +15,10 @@ pub struct Restore {
     pub run: i32,
 }
 
-/// The digests whose state one batch of a prefix's move (`dedup reshard`) replaces; see `dedup.take_changes_v1`.
+/// The digests (key hashes) whose rows one batch of a move replaces; see `dedup.take_changes_v1`.
 #[derive(Debug, Default)]
-pub struct Changes {
-    /// All changed digests, of records and entities.
+pub struct ChangedDigests {
+    /// All changed digests, of records and of state machine entities.
     pub replaced: Vec<Uuid>,
     /// The subset whose record has changed or was forgotten.
     pub records: Vec<Uuid>,
@@ -34,7 +34,7 @@ pub enum Rows<'a> {
     /// Entity lines from any export, each with the number of its machine.
     Entities { restore: Option<Restore>, lines: &'a [(i32, String)] },
     /// Lines from the source of a move.
-    Moved { changes: &'a Changes, lines: &'a [String] },
+    Moved { changes: &'a ChangedDigests, lines: &'a [String] },
     /// Lines for a home that was restored from a backup older than a move. `missed` is that `PrefixMove` as JSON.
     Refilled { missed: &'a str, lines: &'a [String] },
 }
@@ -53,7 +53,7 @@ pub async fn write_rows(home: &Session, rows: Rows<'_>) -> Result<u64, Error> {
             let sql = "SELECT dedup.import_entities_v2($1, $2, $3) /* dedup: import */";
             home.query_with_lock_retry(sql, &[&restore.map(|restore| restore.source), &machines, &lines]).await?.try_get(0)?
         }
-        Rows::Moved { changes: Changes { replaced, records, forgotten }, lines } => {
+        Rows::Moved { changes: ChangedDigests { replaced, records, forgotten }, lines } => {
             let sql = "SELECT dedup.receive_lines_v1($1, $2, $3, $4) /* dedup: reshard */";
             home.query_with_lock_retry(sql, &[replaced, records, forgotten, &lines]).await.map(|_| 0)?
         }
@@ -64,8 +64,9 @@ pub async fn write_rows(home: &Session, rows: Rows<'_>) -> Result<u64, Error> {
     Ok(i32::unsigned_abs(written).into())
 }
 
-/// Gives the targets of a move the source's topics, and raises their epoch (the leading part of fences) above `epoch`. `floors` lists, as
-/// JSON, the fences below which claims count as forgotten. Returns a description of a topic that still differs.
+/// Gives the targets of a move the source's topics, and raises their epoch (the high bits of their fences) above `epoch`. `floors` is JSON
+/// that has, for each forgotten topic or group, the fence below which its claims are invalid. Returns a description of a topic that still
+/// differs.
 pub async fn write_topics(targets: &[Session], topics: &str, floors: &str, epoch: i32) -> Result<Option<String>, Error> {
     let write = async |target: &Session| {
         let sql = "SELECT dedup.receive_topics_v1($1, $2, $3) /* dedup: reshard */";

@@ -1,4 +1,5 @@
-//! Loads keys into the open segment, the current partition of `dedup.claims`. A key that the home already has stays unchanged.
+//! Loads the keys of `dedup import --into warm` into the open segment, the current partition of `dedup.claims`. A key that the home already
+//! has stays unchanged.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -57,7 +58,7 @@ impl SegmentLoader {
     }
 
     async fn load(&mut self, home: &Session, mut keys: Vec<KeyRecord>) -> Result<(), Error> {
-        // Every transaction locks keys in digest order. Of equal keys, the longest window wins.
+        // Every transaction locks keys in the order of their digests (hashes), to avoid deadlocks. Of equal keys, the longest window wins.
         keys.sort_unstable_by_key(|key| (key.digest, Reverse(key.expires_ms)));
         keys.dedup_by_key(|key| key.digest);
         let mut rest = keys.as_slice();
@@ -80,7 +81,7 @@ impl SegmentLoader {
             .map(|key| (Fingerprint::to_stored(key.details.fingerprint), key.details.inbox.map(|inbox| inbox.receipt.0)))
             .unzip();
         let mut used_until_ms = BTreeMap::new();
-        keys.iter().for_each(|key| key.extend_use(&mut used_until_ms));
+        keys.iter().for_each(|key| key.update_latest_expiry(&mut used_until_ms));
         let (topics, until): (Vec<i32>, Vec<i64>) = used_until_ms.into_iter().unzip();
         let sql = "SELECT loaded, held FROM dedup.import_warm_v2($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) /* dedup: import */";
         let params: [&(dyn ToSql + Sync); 10] =

@@ -1,7 +1,8 @@
-//! The compact form in which an import sorts keys and stores (stages) them, until `staging.rs` builds an archive of them.
+//! The binary form in which an import sorts keys and stores (stages) them, until `staging.rs` builds an archive of them. An archive is the
+//! compact, immutable form of old keys.
 //!
-//! A key takes 16 bytes: 72 bits of digest, 48 of expiry and 8 of flags. Its details (fingerprint and inbox receipt) follow, if the flags
-//! announce any.
+//! A key takes 16 bytes: 72 bits of its digest (hash), 48 of expiry and 8 of flags. Its details (fingerprint and inbox receipt) follow, if
+//! the flags announce any.
 
 use dedup_core::{Digest, FOREVER_MS, Key72, KeyDetails};
 use dedup_store::janitor::SegmentError;
@@ -33,7 +34,7 @@ impl StagedKey {
         Self { head: head.to_be_bytes(), details: boxed(record.details) }
     }
 
-    /// Sorts keys by digest.
+    /// Returns a sort key that orders by digest.
     pub fn order(&self) -> u128 {
         u128::from_be_bytes(self.head)
     }
@@ -63,7 +64,8 @@ impl StagedKey {
         Ok(())
     }
 
-    /// Returns the key's rounded expiry and its flags, or `None` if it had expired by `rounding.horizon_ms`.
+    /// Returns the key's class: its rounded expiry and its flags, which an archive stores once for all keys that share them. Returns `None`
+    /// if the key had expired by `rounding.horizon_ms`.
     pub fn class(&self, rounding: Rounding) -> Option<Class> {
         let [.., a, b, c, d, e, f, flags] = self.head;
         let expires_ms = Some(i64::from_be_bytes([0, 0, a, b, c, d, e, f])).filter(|ms| *ms < EXPIRY_MAX).unwrap_or(FOREVER_MS);

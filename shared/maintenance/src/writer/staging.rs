@@ -1,4 +1,5 @@
-//! Sorts keys with bounded memory, and makes an archive of them.
+//! Sorts the keys of an import by digest (hash) with bounded memory, and builds an archive of them: the compact, immutable form of old
+//! keys.
 //!
 //! Keys are sorted in runs and stored in pages, in a staging table that belongs to the import. Reading the pages in
 //! the order of their first keys merges the runs. Dropping the table returns their space.
@@ -14,7 +15,7 @@ use tokio_postgres::{Portal, Transaction};
 use uuid::Uuid;
 
 use super::staged_key::StagedKey;
-use super::{DELETE_IMPORT, KeyRecord, Origin, Restore, drop_unused_staging};
+use super::{DELETE_IMPORT, KeyRecord, KeySource, Restore, drop_unused_staging};
 use crate::{Error, Session};
 
 /// A page of staged keys fits one Postgres page. It holds this many keys without a fingerprint or inbox receipt, in this many bytes.
@@ -27,7 +28,7 @@ const READ_PAGES: usize = 128;
 
 /// Totals over all staged keys. They are stored with each run.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
-struct Summary {
+struct StagedTotals {
     keys: u64,
     /// The earliest and the latest.
     first_seen_ms: (i64, i64),
@@ -39,7 +40,7 @@ struct Summary {
 /// The keys of a future archive.
 pub(super) struct Staging {
     import: i32,
-    summary: Summary,
+    summary: StagedTotals,
     run: Vec<StagedKey>,
     /// Bytes of the input that the added keys cover.
     input_bytes: i64,
@@ -50,7 +51,9 @@ impl Staging {
     pub async fn open(home: &Session, import: i32, input_bytes: i64) -> Result<Self, Error> {
         let summary = match home.scalar::<Option<String>>("SELECT dedup.create_staging_v1($1) /* dedup: import */", &[&import]).await? {
             Some(text) => serde_json::from_str(&text).map_err(|_| SegmentError::Verification("invalid import summary".into()))?,
-            None => Summary { keys: 0, first_seen_ms: (i64::MAX, i64::MIN), earliest_expiry_ms: i64::MAX, used_until_ms: BTreeMap::new() },
+            None => {
+                StagedTotals { keys: 0, first_seen_ms: (i64::MAX, i64::MIN), earliest_expiry_ms: i64::MAX, used_until_ms: BTreeMap::new() }
+            }
         };
         Ok(Self { import, summary, run: Vec::new(), input_bytes })
     }
@@ -60,11 +63,11 @@ impl Staging {
     }
 
     pub async fn add(&mut self, home: &mut Session, keys: &[KeyRecord], input_bytes: i64) -> Result<(), Error> {
-        let Summary { keys: count, first_seen_ms: (from, to), earliest_expiry_ms, used_until_ms } = &mut self.summary;
+        let StagedTotals { keys: count, first_seen_ms: (from, to), earliest_expiry_ms, used_until_ms } = &mut self.summary;
         for key in keys {
             (*from, *to) = (key.first_seen_ms.min(*from), key.first_seen_ms.max(*to));
             *earliest_expiry_ms = key.expires_ms.min(*earliest_expiry_ms);
-            key.extend_use(used_until_ms);
+            key.update_latest_expiry(used_until_ms);
             self.run.push(StagedKey::of(key));
         }
         (*count, self.input_bytes) = (*count + keys.len() as u64, input_bytes);
@@ -99,14 +102,15 @@ impl Staging {
     }
 
     /// Builds and publishes the archive, unless all keys have expired. Returns its number of keys.
-    pub async fn finish(mut self, home: &mut Session, origin: Origin) -> Result<u64, Error> {
+    pub async fn finish(mut self, home: &mut Session, key_source: KeySource) -> Result<u64, Error> {
         self.store_run(home).await?;
         let (builder, mut rounding) = (home.connection.archive_builder(), home.connection.times().await?);
         // The archive omits keys that had expired by `horizon_ms`. Only a restore keeps expired keys, because another home may still
         // deliver a conflicting claim for them.
-        rounding.horizon_ms = match origin.restore {
+        rounding.horizon_ms = match key_source.restore {
             None => rounding.now_ms,
-            // A new home's horizon is a week back. The export's earliest expiry is usually later, and a later horizon rounds more finely.
+            // In a new home, `horizon_ms` is a week back. The export's earliest expiry is usually later, and a later cutoff lets expiry
+            // times be rounded more finely.
             Some(_) => (self.summary.earliest_expiry_ms - 1).clamp(rounding.horizon_ms.min(rounding.now_ms), rounding.now_ms),
         };
         let tx = home.connection.client.transaction().await?;
@@ -118,10 +122,10 @@ impl Staging {
             }
             let mut plan = ArchivePlan::new(&tx, Vec::new(), rounding).await?;
             (plan.keys, plan.classes, (plan.from_ms, plan.to_ms)) = (self.summary.keys, classes, self.summary.first_seen_ms);
-            plan.to_ms = plan.to_ms.max(origin.seen_until_ms.unwrap_or(i64::MIN).min(rounding.now_ms));
-            let source = || Sorted::open(&tx, &self, rounding);
+            plan.to_ms = plan.to_ms.max(key_source.seen_until_ms.unwrap_or(i64::MIN).min(rounding.now_ms));
+            let source = || SortedKeyReader::open(&tx, &self, rounding);
             let archive = built.insert(builder.build(&tx, &plan, source).await?).archive;
-            if let Some(Restore { source, run }) = origin.restore {
+            if let Some(Restore { source, run }) = key_source.restore {
                 let sql = "UPDATE dedup.archives SET import_source = $2, import_run = $3 WHERE archive_id = $1 /* dedup: import */";
                 tx.execute(sql, &[&archive, &source, &run]).await?;
             }
@@ -161,7 +165,7 @@ impl Staging {
 }
 
 /// Reads staged keys in digest order. It holds about one page per run.
-struct Sorted<'a> {
+struct SortedKeyReader<'a> {
     tx: &'a Transaction<'a>,
     portal: Portal,
     rounding: Rounding,
@@ -169,7 +173,7 @@ struct Sorted<'a> {
     pending: Vec<StagedKey>,
 }
 
-impl<'a> Sorted<'a> {
+impl<'a> SortedKeyReader<'a> {
     async fn open(tx: &'a Transaction<'a>, staging: &Staging, rounding: Rounding) -> Result<SortedKeys<'a>, SegmentError> {
         // A sort in Postgres would copy the whole table to temporary files.
         tx.batch_execute("SET LOCAL enable_sort = off /* dedup: import */").await?;

@@ -39,7 +39,7 @@ impl Environment {
     }
 
     /// Returns the path, name and value of each variable that may be a setting, sorted so that list indexes ascend.
-    fn settings(&self) -> Vec<(Vec<Part>, &str, &str)> {
+    fn settings(&self) -> Vec<(Vec<PathPart>, &str, &str)> {
         let all = self.0.iter().filter_map(|(name, value)| Some((path(name.strip_prefix(PREFIX)?), name.as_str(), value.as_str())));
         let mut all: Vec<_> = all.collect();
         all.sort();
@@ -54,13 +54,13 @@ impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Environment {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Part {
+enum PathPart {
     Index(usize),
     Named(String),
 }
 
-fn path(name: &str) -> Vec<Part> {
-    name.split("__").map(|part| part.parse().map_or_else(|_| Part::Named(part.to_lowercase()), Part::Index)).collect()
+fn path(name: &str) -> Vec<PathPart> {
+    name.split("__").map(|part| part.parse().map_or_else(|_| PathPart::Named(part.to_lowercase()), PathPart::Index)).collect()
 }
 
 /// Parses the file and applies the environment's overrides. Also returns the variable that set each path, for error messages.
@@ -70,7 +70,7 @@ pub(super) fn read(text: &str, env: &Environment) -> Result<(RawConfig, BTreeMap
     let mut table: Table = text.parse().map_err(|error| ConfigErrors::syntax(text, "", &error))?;
     for (path, name, value) in env.settings() {
         let set = match value_at(&path, value) {
-            Ok(value) => put(&mut table, &path, value),
+            Ok(value) => set_at_path(&mut table, &path, value),
             // An unknown top-level name may be a secret or belong to another program. Only a nested path is certainly a setting.
             Err(message) if path.len() == 1 && is_unknown(&message) => continue,
             Err(message) => Err(message),
@@ -91,11 +91,11 @@ pub(super) fn read(text: &str, env: &Environment) -> Result<(RawConfig, BTreeMap
 }
 
 /// Parses a value as TOML if that gives the setting's type, and otherwise takes it as a string.
-fn value_at(path: &[Part], value: &str) -> Result<Value, String> {
+fn value_at(path: &[PathPart], value: &str) -> Result<Value, String> {
     let fits = |value: &Value| {
-        let wrap = |inner: Value, part: &Part| match part {
-            Part::Index(_) => Value::Array(vec![inner]),
-            Part::Named(name) => Value::Table(Table::from_iter([(name.clone(), inner)])),
+        let wrap = |inner: Value, part: &PathPart| match part {
+            PathPart::Index(_) => Value::Array(vec![inner]),
+            PathPart::Named(name) => Value::Table(Table::from_iter([(name.clone(), inner)])),
         };
         let whole = path.iter().rev().fold(value.clone(), wrap);
         RawConfig::deserialize(whole).map(drop).map_err(|error| super::errors::message_without_value(&error))
@@ -113,23 +113,25 @@ fn is_unknown(message: &str) -> bool {
 }
 
 /// Sets the value at `path`, creating any missing tables and lists.
-fn put(table: &mut Table, path: &[Part], value: Value) -> Result<(), String> {
-    let Some((Part::Named(first), rest)) = path.split_first() else {
+fn set_at_path(table: &mut Table, path: &[PathPart], value: Value) -> Result<(), String> {
+    let Some((PathPart::Named(first), rest)) = path.split_first() else {
         return Err("must start with a setting name, not a list index".into());
     };
-    let mut slot = table.entry(first.clone()).or_insert_with(|| empty(rest, &value));
+    let mut slot = table.entry(first.clone()).or_insert_with(|| empty_container(rest, &value));
     for (n, part) in rest.iter().enumerate() {
         slot = match (part, slot) {
-            (Part::Index(at), Value::Array(list)) => {
+            (PathPart::Index(at), Value::Array(list)) => {
                 if *at > list.len() {
                     return Err(format!("list index {at} leaves a gap; the next free index is {}", list.len()));
                 }
                 if *at == list.len() {
-                    list.push(empty(&rest[n + 1..], &value));
+                    list.push(empty_container(&rest[n + 1..], &value));
                 }
                 &mut list[*at]
             }
-            (Part::Named(name), Value::Table(table)) => table.entry(name.clone()).or_insert_with(|| empty(&rest[n + 1..], &value)),
+            (PathPart::Named(name), Value::Table(table)) => {
+                table.entry(name.clone()).or_insert_with(|| empty_container(&rest[n + 1..], &value))
+            }
             _ => return Err("no such setting".into()),
         };
     }
@@ -138,19 +140,19 @@ fn put(table: &mut Table, path: &[Part], value: Value) -> Result<(), String> {
 }
 
 /// Returns the empty table or list that the remaining path needs, or the value if the path has ended.
-fn empty(rest: &[Part], value: &Value) -> Value {
+fn empty_container(rest: &[PathPart], value: &Value) -> Value {
     match rest.first() {
         None => value.clone(),
-        Some(Part::Index(_)) => Value::Array(Vec::new()),
-        Some(Part::Named(_)) => Value::Table(Table::new()),
+        Some(PathPart::Index(_)) => Value::Array(Vec::new()),
+        Some(PathPart::Named(_)) => Value::Table(Table::new()),
     }
 }
 
 /// Formats a path for error messages, such as `homes[0].postgres`.
-fn display_path(path: &[Part]) -> String {
+fn display_path(path: &[PathPart]) -> String {
     path.iter().fold(String::new(), |text, part| match part {
-        Part::Index(at) => format!("{text}[{at}]"),
-        Part::Named(name) if text.is_empty() => name.clone(),
-        Part::Named(name) => format!("{text}.{name}"),
+        PathPart::Index(at) => format!("{text}[{at}]"),
+        PathPart::Named(name) if text.is_empty() => name.clone(),
+        PathPart::Named(name) => format!("{text}.{name}"),
     })
 }

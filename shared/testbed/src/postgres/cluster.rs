@@ -22,7 +22,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("timezone", "'UTC'"),
     ("log_timezone", "'UTC'"),
     ("log_line_prefix", "'%m [%p] %u '"),
-    // Uses the data directory instead of /dev/shm, where a killed postmaster would leak its segments.
+    // Uses the data directory instead of /dev/shm, where a killed postmaster would leak its shared memory.
     ("dynamic_shared_memory_type", "mmap"),
 ];
 

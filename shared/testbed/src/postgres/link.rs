@@ -1,7 +1,6 @@
-//! Runs a cluster in its own network namespace, so that tests can cut its link below TCP: segments are retransmitted,
-//! connections stay half open, and neither side gets an error. The namespace is unnamed, so it disappears with its last
-//! process. Retransmissions can keep it and its veth pair alive for another minute, so the watchdog deletes the pair, however
-//! this process exits.
+//! Runs a Postgres cluster in its own network namespace, so that tests can cut its link below TCP: packets are retransmitted, connections
+//! stay half open, and neither side gets an error. The namespace is unnamed, so it disappears with its last process. Retransmissions can
+//! keep it and its veth pair alive for another minute, so the watchdog (`watchdog.rs`) deletes the pair, however this process exits.
 //!
 //! The link has two pairs of addresses. Instances use the first, which can be cut. The testbed and the test use the second. All
 //! are in 127.0.0.0/8, because instances require TLS for any other Postgres address.
@@ -16,8 +15,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::Error;
-use crate::process::{Process, Spec, run_tool};
-use crate::watchdog::{Kind, Watchdog};
+use crate::process::{CommandSpec, Process, run_tool};
+use crate::watchdog::{ProcessKind, Watchdog};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Keeps the namespace alive. Creates a marker file once it is ready.
@@ -68,6 +67,7 @@ pub fn netns_unavailable_reason() -> Option<String> {
 
 #[derive(Debug)]
 pub(super) struct Link {
+    /// A sleeping process that keeps the namespace alive.
     holder: Process,
     watchdog: Arc<Watchdog>,
     /// The name of the veth interface outside the namespace.
@@ -81,9 +81,9 @@ impl Link {
     /// Creates the namespace and its veth pair.
     pub(super) async fn create(dir: &Path, watchdog: &Arc<Watchdog>) -> Result<Self, Error> {
         let (ready, log) = (dir.join("line.ready"), dir.join("line.log"));
-        let spec = Spec {
+        let spec = CommandSpec {
             name: "a network namespace".into(),
-            kind: Kind::Tool,
+            kind: ProcessKind::Tool,
             program: "/usr/bin/unshare".into(),
             args: ["-n", "sh", "-c", HOLDER_SCRIPT, "hold"].map(Into::into).into_iter().chain([ready.clone().into()]).collect(),
             env: Vec::new(),
@@ -129,15 +129,15 @@ impl Link {
     }
 
     /// Wraps a command so that it runs in the network namespace.
-    pub(super) fn wrap(&self, spec: Spec) -> Spec {
+    pub(super) fn wrap(&self, spec: CommandSpec) -> CommandSpec {
         spec.inside(self.holder.pid(), "-n")
     }
 
     async fn shell(&self, script: &str, args: &[&str]) -> Result<(), Error> {
         let shell_args = ["-c", script, "sh"].into_iter().chain(args.iter().copied());
-        let spec = Spec {
+        let spec = CommandSpec {
             name: "a shell that configures the network link".into(),
-            kind: Kind::Tool,
+            kind: ProcessKind::Tool,
             program: "/bin/sh".into(),
             args: shell_args.map(Into::into).collect(),
             env: Vec::new(),

@@ -1,4 +1,4 @@
-//! The Redis of one region, without persistence.
+//! Runs one Redis server of a testbed, without persistence. A test can kill, freeze and restart it.
 
 mod topology;
 
@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::process::Spec;
-use crate::slot::Slot;
+use crate::process::CommandSpec;
+use crate::slot::ProcessSlot;
 use crate::template::hex;
 use crate::user::{self, User};
-use crate::watchdog::{Kind, Watchdog};
+use crate::watchdog::{ProcessKind, Watchdog};
 use crate::{Error, ports, programs};
 
 pub use topology::RedisKind;
@@ -26,7 +26,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A private Redis server. A restart keeps its port and password, but loses its contents.
 #[derive(Debug)]
 pub struct Redis {
-    slot: Slot,
+    slot: ProcessSlot,
     program: PathBuf,
     port: AtomicU16,
     config: PathBuf,
@@ -58,7 +58,7 @@ impl Redis {
         let data = dir.join(name);
         user::private_dir(&data, user)?;
         let new = Self {
-            slot: Slot::new(&format!("Redis of {region} ({name})"), watchdog),
+            slot: ProcessSlot::new(&format!("Redis of {region} ({name})"), watchdog),
             program: programs::redis("redis-server")?,
             port: AtomicU16::new(0),
             config: data.join("redis.conf"),
@@ -123,9 +123,9 @@ impl Redis {
     pub async fn start(&self) -> Result<(), Error> {
         let mut args = vec![self.config.clone().into()];
         args.extend(self.args.iter().map(Into::into));
-        let spec = Spec {
+        let spec = CommandSpec {
             name: self.slot.name().into(),
-            kind: Kind::Redis,
+            kind: ProcessKind::Redis,
             program: self.program.clone(),
             args,
             env: Vec::new(),
@@ -152,7 +152,7 @@ impl Redis {
         self.slot.signal("CONT").await;
     }
 
-    pub(crate) fn slot(&self) -> &Slot {
+    pub(crate) fn slot(&self) -> &ProcessSlot {
         &self.slot
     }
 

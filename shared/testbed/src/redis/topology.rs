@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures_util::future::{try_join_all, try_join3};
 
 use super::Redis;
-use crate::process::{Spec, run_tool};
+use crate::process::{CommandSpec, run_tool};
 use crate::template::hex;
-use crate::watchdog::{Kind, Watchdog};
+use crate::watchdog::{ProcessKind, Watchdog};
 use crate::{Error, ports, programs, wait_until};
 
 /// The topology of a region's Redis.
@@ -128,9 +128,9 @@ impl Redis {
     }
 
     async fn manage_cluster(&self, cluster_args: Vec<String>) -> Result<(), Error> {
-        let spec = Spec {
+        let spec = CommandSpec {
             name: "redis-cli --cluster".into(),
-            kind: Kind::Tool,
+            kind: ProcessKind::Tool,
             program: programs::redis("redis-cli")?,
             args: ["--cluster".to_owned()].into_iter().chain(cluster_args).chain(["--cluster-yes".into()]).map(Into::into).collect(),
             env: vec![("REDISCLI_AUTH".into(), self.password.clone())],

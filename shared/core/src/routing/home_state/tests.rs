@@ -1,4 +1,5 @@
-//! Tests of the rules that suspend a home.
+//! Tests of the rules that suspend a home, which then returns no verdicts. A home is suspended if it has missed the move of a prefix to
+//! other homes, or if its database is behind the home's last known progress (its `Position`).
 
 use uuid::Uuid;
 
