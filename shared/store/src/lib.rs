@@ -4,8 +4,9 @@
 //! Architecture invariant: only this crate and `dedup-maintenance` use SQL or Redis. Only a home decides `first`. The caches hold
 //! committed, completed records, so losing one costs latency and never changes a verdict.
 //!
-//! Each paragraph of modules below is a layer, and imports only earlier ones; `tests/server/repository/layers.rs` checks that. The public modules
-//! are for `dedup-maintenance` and the janitor. The other exports are for other crates only: import a name from the module that defines it.
+//! Each paragraph of modules below is a layer, and imports only earlier ones; `tests/server/repository/layers.rs` checks that. The public
+//! modules are for `dedup-maintenance` and the janitor. The other exports are for other crates only: import a name from the module that
+//! defines it.
 
 mod tools;
 

@@ -38,9 +38,9 @@ pub struct RegionProgress {
 pub struct InstanceProgress {
     region: String,
     instance: String,
-    /// It has reported within 10 s.
+    /// The instance has reported within 10 s.
     live: bool,
-    /// It has read the log up to the awaited position.
+    /// The instance has read the log up to the awaited position.
     passed: bool,
 }
 

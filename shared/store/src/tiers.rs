@@ -38,7 +38,7 @@ impl<'a> Validity<'a> {
     pub fn why_invalid(&self, digest: &Digest, cached: &Cached) -> Option<&'static str> {
         if self.identity != Some((cached.home_id, cached.incarnation)) {
             Some("from another home or incarnation")
-        } else if !self.home.forgets.allows(digest, cached.as_of) && !sabotage::is("back-fill-after-forget") {
+        } else if !self.home.forgets.allows(digest, cached.as_of) && !sabotage::injects_bug("back-fill-after-forget") {
             Some("forgotten since, or the forget log is not loaded")
         } else if self.now_ms >= cached.record.expires_ms {
             Some("past its window")
@@ -51,7 +51,8 @@ impl<'a> Validity<'a> {
 }
 
 impl Tiers {
-    /// Searches memory, then Redis. `decide` gets a digest's index in `digests`, its valid entry, the home's time and the tier.
+    /// Searches memory, then Redis, for digests (hashes of keys). `decide` gets a digest's index in `digests`, its valid entry, the home's
+    /// time and the tier.
     pub async fn find_cached<T>(
         &self,
         home: &Home,

@@ -11,7 +11,7 @@ use crate::postgres::calls::from_row;
 use crate::rejection::Rejection;
 
 impl Admin {
-    /// Returns the entries with ids below `before`, newest first. `topics` and `records` are optional filters.
+    /// Returns the entries with ids below `before`, newest first. `topics` and `records` (hashes of keys) are optional filters.
     pub async fn audit(
         &self,
         home: HomeId,

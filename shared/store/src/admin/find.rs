@@ -21,7 +21,7 @@ pub const SEARCHED_MAX: usize = 2_000;
 pub struct Candidates {
     /// Each is a position in the searched topics, and a group.
     pub scopes: Vec<(usize, Group<'static>)>,
-    /// The key's digest in each pair of topic and group that was searched.
+    /// The key's digest (hash) in each pair of topic and group that was searched.
     pub searched: Vec<Digest>,
     /// Whether there were more than [`SEARCHED_MAX`].
     pub is_truncated: bool,

@@ -1,7 +1,8 @@
 //! Forgets a key (removes its record, so that it is `first` again) in all homes and caches, and reports which regions have applied that.
 //!
 //! Besides the key's own home, two kinds of home may have its record: a fallback home, which decides while the own home is unreachable or
-//! remote, and a home to which `dedup reshard` has copied it (a move).
+//! remote, and a home to which `dedup reshard` has copied it (a move). A record is stored under its digest, a hash of the key. The key's
+//! home lists each forget in its forget log, which instances follow to invalidate their caches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -174,7 +175,7 @@ async fn forget_at_home(
     let params: Params<'_> = &[&digest.0, &action.actor, &topic, &group, &action.reason, &fence, &action.force];
     let read = |row: &Row| Ok(outcome_of(row.try_get(0)?).zip(Some(row.try_get(1)?)));
     let (outcome, pos) = home.query_one(Lane::Operators, deadline, sql, params, read).await?;
-    // This instance applies its own forget at once, and the others when they read the log.
+    // This instance applies its own forget at once. Other instances apply it when they read the log.
     if let Some(pos) = pos {
         home.forgets.note(pos, digest, home.server.clock.bound_ms().unwrap_or_default());
         home.health.heartbeat_now.notify_one();

@@ -13,7 +13,7 @@ use crate::topics::retry::home_topic;
 impl Admin {
     /// Returns, for each key, the home's time in milliseconds of the latest forget that named the key or its time range.
     ///
-    /// Fails if any of the keys' homes does. A fallback home cannot respond in its place, because it does not see every forget.
+    /// Fails if any of the keys' homes does. No other home can respond in its place, because it does not see every forget.
     pub async fn last_forgotten(
         &self,
         topic: &Topic,

@@ -33,7 +33,7 @@ pub struct HomeLookup {
     pub note: Option<String>,
     /// The home's time of the lookup, in ms.
     pub home_ms: i64,
-    /// The fallback home that has the record, if it is not from the key's own home.
+    /// The fallback home (one that decides in place of the key's own) that has the record, if any.
     pub decided_in: Option<HomeId>,
 }
 
@@ -51,7 +51,7 @@ pub struct TierReport {
 /// The result of looking up a key in every tier.
 #[derive(Debug, Clone)]
 pub struct KeyLookup {
-    /// The results of the local and hot tiers.
+    /// The results of the local (memory) and hot (Redis) tiers.
     pub caches: Vec<TierReport>,
     /// The home's result, which is authoritative.
     pub home: Result<HomeLookup, Rejection>,

@@ -72,7 +72,8 @@ impl Admin {
         self.call_possible_holders(key, action, deadline, sql, &[&resolution, &hash, &status, &omitted, &media_type, &headers, &body]).await
     }
 
-    /// Calls the key's home and its fallback homes. The SQL function takes the digest, then `details`, then the action's fields.
+    /// Calls the key's home, and those that may have granted it in that home's place. The SQL function takes the key's digest (hash), then
+    /// `details`, then the action's fields.
     async fn call_possible_holders(
         &self,
         key: &Key<'_>,
@@ -112,7 +113,7 @@ impl Admin {
     }
 
     /// Removes the copies that `dedup reshard` left in other homes of claims that are no longer open in `own`. Those homes would list a
-    /// copy forever if its key's text is not stored. Returns the homes that did not respond.
+    /// copy forever if only the hash of its key is stored. Returns the homes that did not respond.
     pub(super) async fn remove_claim_copies(&self, own: HomeId, digests: &[Uuid], deadline: Instant) -> Vec<HomeId> {
         let sql = "SELECT dedup.remove_claim_copies_v1($1, $2, $3) /* dedup: resolve */";
         let remove = async |id: HomeId| self.tiers.homes.get(id).query(deadline, sql, &[&digests], |_| Ok(())).await.is_err().then_some(id);

@@ -18,7 +18,7 @@ use crate::topics::retry::home_topic;
 pub enum RecordName<'a> {
     /// By its group and key.
     Key(Group<'a>, Key<'a>),
-    /// By the id that a claim list shows, which works even if the key's text is not stored.
+    /// By the id that a claim list shows, which works even if only the hash (digest) of the key is stored.
     Id(Digest),
 }
 
@@ -61,7 +61,7 @@ pub struct HeldResult {
     pub state: String,
     /// The group, if its name is stored with the record.
     pub group: Option<String>,
-    /// The key, if its text is stored.
+    /// The key, unless only its hash is stored.
     pub key: Option<String>,
     /// Homes that may also have a record of the key, but did not resolve it.
     pub incomplete: Vec<HomeId>,

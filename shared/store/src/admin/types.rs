@@ -59,7 +59,7 @@ pub struct OpenClaim {
     pub topic: String,
     /// Consumer group.
     pub group: String,
-    /// The key, if the topic stores key texts.
+    /// The key, unless the topic stores only hashes of keys.
     pub key: Option<String>,
     /// The name of the claiming worker.
     pub owner: Option<String>,
@@ -253,7 +253,7 @@ pub enum ForgetOutcome {
 /// The result of forgetting a key.
 #[derive(Debug, Clone)]
 pub struct Forgotten {
-    /// The outcome in the key's home, or in the fallback home that granted the key.
+    /// The outcome in the key's home, or in the home that granted the key in its place.
     pub outcome: ForgetOutcome,
     /// The progress of each region's caches, sorted by region name.
     pub regions: Vec<RegionProgress>,
@@ -296,7 +296,7 @@ pub enum JobStarted {
     Queued,
     /// The home has no such topic (yet).
     NoTopic,
-    /// The topic does not store key texts, which a job needs to find the topic's records.
+    /// The topic does not store its keys in readable form, which a job needs to find the topic's records.
     KeysNotKept,
     /// A job with this id exists, but has different parameters.
     Differs,

@@ -19,7 +19,7 @@ use crate::rejection::{Rejection, RejectionKind};
 use crate::tools::trace::Traced;
 use crate::tools::watched;
 
-/// Frees a call's digests and lane, and responds to its callers, even if the call panics.
+/// Frees a call's digests (hashes of its keys) and lane, and responds to its callers, even if the call panics.
 struct CallGuard<W: Operation> {
     home: Arc<Home>,
     digests: Vec<Digest>,

@@ -33,10 +33,10 @@ pub async fn call<W: Operation>(
     unfinished: &mut Unfinished<Item<W>>,
     span: &mut Traced,
 ) {
-    let large = |item: &Item<W>| Some(LargeCall { topic: item.class().large_topic?, is_oversized: item.size() > KEYS_PER_CALL });
+    let large = |item: &Item<W>| Some(LargeCall { topic: item.call_type().large_topic?, is_oversized: item.size() > KEYS_PER_CALL });
     let large = entries.first().and_then(|entry| large(&entry.leader));
     let is_shared = !locked_lane && large.is_some_and(|call| call.topic == ALL_TOPICS);
-    let slot = if locked_lane { home.link.slot(Lane::LockedKeys) } else { home.link.request_slot(large) };
+    let slot = if locked_lane { home.link.slot(Lane::Auxiliary) } else { home.link.request_slot(large) };
     let connection = match slot.connection().await {
         Ok(connection) => connection,
         Err(error) => {
@@ -54,7 +54,7 @@ pub async fn call<W: Operation>(
     }
     // The home's id changes when `dedup reshard` moves keys away, and the home rejects calls with the old id. The id is read before the
     // check that the callers still wait, so that a request that was routed before the move is not sent with the new id.
-    let known = home.server.verified();
+    let server = home.server.verified();
     let abandoned: Entries<W> = entries.extract_if(.., |entry| !entry.leader.job.sending(entry.leader.index)).collect();
     home.backlog.remove(abandoned.len());
     unfinished.retry.extend(abandoned.into_iter().flat_map(|entry| entry.followers));
@@ -62,8 +62,8 @@ pub async fn call<W: Operation>(
         return home.link.connections.done(&connection, true);
     }
     let sent = Instant::now();
-    let result = match &known {
-        Some(known) => send(home, state, &connection, &known.identity, &entries, is_shared).await,
+    let result = match &server {
+        Some(server) => send(home, state, &connection, &server.identity, &entries, is_shared).await,
         None => Err(CallError::NotSent("not connected to the home yet".into())),
     };
     home.link.connections.done(&connection, result.is_ok());
@@ -109,7 +109,10 @@ async fn send<W: Operation>(
     let result = result.unwrap_or_else(|_| Err(CallError::Unknown(TIMED_OUT.into())));
     home.metrics.filters(&home.spec.name, filters.drain());
     // A warning is the only sign that a commit stopped waiting for its standbys.
-    if home.link.connections.warnings() != warnings && !sabotage::is("warnings-ignored") && !sabotage::is("cancel-on-timeout") {
+    if home.link.connections.warnings() != warnings
+        && !sabotage::injects_bug("warnings-ignored")
+        && !sabotage::injects_bug("cancel-on-timeout")
+    {
         home.mark_unconfirmed(connection.client()).await;
         return result.and(Err(CallError::Unknown("Postgres raised a warning during the commit".into())));
     }
@@ -122,7 +125,7 @@ async fn send<W: Operation>(
 /// Awaits the call. A build with deliberate bugs for the chaos tests (`tools/sabotage.rs`) cancels it if it is slow.
 async fn sabotaged<T>(connection: &Connection, call: impl Future<Output = T>) -> T {
     let mut call = std::pin::pin!(call);
-    if sabotage::is("cancel-on-timeout") {
+    if sabotage::injects_bug("cancel-on-timeout") {
         if let Ok(done) = tokio::time::timeout(Duration::from_millis(300), &mut call).await {
             return done;
         }
@@ -131,7 +134,8 @@ async fn sabotaged<T>(connection: &Connection, call: impl Future<Output = T>) ->
     call.await
 }
 
-/// Updates the home's health, and remembers one write, with which a later failover or restore is checked for data loss.
+/// Updates the home's health, and remembers one write, with which a later failover or restore is checked for data loss. Such an event
+/// raises `incarnation`.
 fn record_outcome<W: Operation>(home: &Home, entries: &Entries<W>, replies: &[Reply<W::Response>], (incarnation, home_ms): (i32, i64)) {
     if replies.iter().all(|reply| matches!(reply, Reply::Locked(_) | Reply::Blocked)) {
         return home.health.is_probe_due.store(true, Ordering::Relaxed);
@@ -149,7 +153,7 @@ fn handle_replies<W: Operation>(home: &Home, entries: Entries<W>, replies: Vec<R
         match reply {
             Reply::Done(response) => {
                 if W::is_in_progress(&response) {
-                    unfinished.open.push(entry.leader.digest());
+                    unfinished.in_progress.push(entry.leader.digest());
                 }
                 for follower in entry.followers {
                     match W::derive(&response, &follower.request) {
@@ -196,7 +200,7 @@ fn handle_error<W: Operation>(home: &Home, entries: Entries<W>, error: &CallErro
     }
     for Entry { mut leader, followers } in entries {
         match error {
-            CallError::Unknown(_) if sabotage::is("unknown-is-no") => {
+            CallError::Unknown(_) if sabotage::injects_bug("unknown-is-no") => {
                 leader.respond(home, Err(Rejection::not_applied(RejectionKind::HomeUnavailable)));
             }
             CallError::Unknown(_) => {

@@ -1,4 +1,4 @@
-//! One request in a home's queue.
+//! One request in the queue for a home, with the state of its retries.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use dedup_core::Digest;
 
 use super::job::Job;
 use super::operation::{LockHolder, Operation};
-use super::schedule::{ALL_TOPICS, Class, Waiting};
+use super::schedule::{ALL_TOPICS, CallType, Waiting};
 use crate::home::Home;
 use crate::rejection::Rejection;
 
@@ -87,8 +87,11 @@ impl<W: Operation> Waiting for Item<W> {
         W::request_id(&self.request)
     }
 
-    fn class(&self) -> Class {
-        Class { kind: W::kind(&self.request), large_topic: self.large_topic.map(|topic| if self.can_share { ALL_TOPICS } else { topic }) }
+    fn call_type(&self) -> CallType {
+        CallType {
+            kind: W::kind(&self.request),
+            large_topic: self.large_topic.map(|topic| if self.can_share { ALL_TOPICS } else { topic }),
+        }
     }
 
     fn size(&self) -> usize {

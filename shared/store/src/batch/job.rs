@@ -21,13 +21,13 @@ enum Phase {
 }
 
 enum Slot<A> {
-    Open(Phase),
+    Pending(Phase),
     Done(Result<A, Rejection>),
 }
 
 struct Inner<A> {
     slots: Vec<Slot<A>>,
-    open: usize,
+    pending: usize,
     abandoned: bool,
     done: Option<oneshot::Sender<()>>,
 }
@@ -49,8 +49,8 @@ impl<A> Job<A> {
     /// Creates a job for `n` requests. The receiver fires when all have a result.
     pub fn new(n: usize, deadline: Instant, has_own_calls: bool) -> (Arc<Self>, oneshot::Receiver<()>) {
         let (done, all) = oneshot::channel();
-        let slots = (0..n).map(|_| Slot::Open(Phase::Waiting)).collect();
-        let inner = Inner { slots, open: n, abandoned: false, done: Some(done) };
+        let slots = (0..n).map(|_| Slot::Pending(Phase::Waiting)).collect();
+        let inner = Inner { slots, pending: n, abandoned: false, done: Some(done) };
         (Arc::new(Self { inner: Mutex::new(inner), deadline, submitted: Instant::now(), has_own_calls, trace: trace::current() }), all)
     }
 
@@ -64,17 +64,17 @@ impl<A> Job<A> {
         if inner.abandoned {
             return false;
         }
-        if let Some(Slot::Open(phase)) = inner.slots.get_mut(i) {
+        if let Some(Slot::Pending(phase)) = inner.slots.get_mut(i) {
             *phase = Phase::MaybeApplied;
         }
         true
     }
 
-    /// Records an attempt without effect. `before` is whether an earlier attempt may have committed, and `locked` whether this one found
-    /// the key locked.
-    pub fn not_applied(&self, i: usize, before: bool, locked: bool) {
-        if let Some(Slot::Open(phase)) = self.lock().slots.get_mut(i) {
-            *phase = match (before, locked) {
+    /// Records an attempt without effect. `maybe_applied` is whether an earlier attempt may have committed, and `locked` whether this one
+    /// found the key locked.
+    pub fn not_applied(&self, i: usize, maybe_applied: bool, locked: bool) {
+        if let Some(Slot::Pending(phase)) = self.lock().slots.get_mut(i) {
+            *phase = match (maybe_applied, locked) {
                 (true, _) => Phase::MaybeApplied,
                 (false, true) => Phase::Locked,
                 (false, false) => Phase::Waiting,
@@ -85,10 +85,10 @@ impl<A> Job<A> {
     /// Stores the result of a pending request. Returns whether the request was still pending.
     pub fn respond(&self, i: usize, response: Result<A, Rejection>) -> bool {
         let mut inner = self.lock();
-        if let Some(slot @ Slot::Open(_)) = inner.slots.get_mut(i) {
+        if let Some(slot @ Slot::Pending(_)) = inner.slots.get_mut(i) {
             *slot = Slot::Done(response);
-            inner.open -= 1;
-            if inner.open == 0
+            inner.pending -= 1;
+            if inner.pending == 0
                 && let Some(done) = inner.done.take()
             {
                 let _ = done.send(());
@@ -106,9 +106,9 @@ impl<A> Job<A> {
             .into_iter()
             .map(|slot| match slot {
                 Slot::Done(response) => response,
-                Slot::Open(Phase::Waiting) => Err(Rejection::not_applied(queued_kind)),
-                Slot::Open(Phase::Locked) => Err(Rejection::not_applied(RejectionKind::KeyBusy)),
-                Slot::Open(Phase::MaybeApplied) => Err(Rejection::unknown()),
+                Slot::Pending(Phase::Waiting) => Err(Rejection::not_applied(queued_kind)),
+                Slot::Pending(Phase::Locked) => Err(Rejection::not_applied(RejectionKind::KeyBusy)),
+                Slot::Pending(Phase::MaybeApplied) => Err(Rejection::unknown()),
             })
             .collect()
     }

@@ -1,11 +1,13 @@
-//! The interface between a batcher and the SQL call that it makes.
+//! The interface between a batcher, the task that combines requests to one home, and the SQL call that it makes.
+//!
+//! A digest is the hash that identifies a request's key.
 
 use deadpool_postgres::Client;
 use dedup_core::{Digest, Topic};
 
 use crate::home::filter_set::FilterSet;
 use crate::metrics::StoreMetrics;
-use crate::postgres::{CallError, CallResult, Identity, Write};
+use crate::postgres::{CallError, CallResult, CommittedWrite, Identity};
 use crate::rejection::RejectionKind;
 
 /// What an operation needs besides its requests.
@@ -89,8 +91,8 @@ pub trait Operation: Send + Sync + 'static {
     fn is_in_progress(_: &Self::Response) -> bool {
         false
     }
-    /// Returns the grant or completion in the key's own home that the response acknowledges.
-    fn write(_: &Self::Request, _: &Self::Response) -> Option<Write> {
+    /// Returns the new record or completion in the key's own home that the response acknowledges. It is used to detect data loss.
+    fn write(_: &Self::Request, _: &Self::Response) -> Option<CommittedWrite> {
         None
     }
     /// Updates the metrics for one response.

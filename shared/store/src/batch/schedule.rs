@@ -28,19 +28,19 @@ const LOCKED_KEYS_PER_CALL: usize = 64;
 const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(25);
 /// A locked key is not retried this close to the deadline, so that the caller gets `key-busy` and not an unknown outcome.
 const LOCK_RETRY_MARGIN: Duration = Duration::from_millis(100);
-/// The calls that may start beyond the usual limit (overtake), for classes that would otherwise wait behind the calls of another class.
+/// How many calls may start beyond the usual limit (overtake), so that one [`CallType`] does not wait behind the calls of another.
 const OVERTAKING_MAX: usize = 2;
 
-/// Only items of one class share a call.
+/// The type of call that an item needs. Only items of the same type share a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Class {
-    /// The operation's code for the SQL function to call and, in a fallback home, for the home that owns the key.
+pub struct CallType {
+    /// The operation's code for the SQL function to call and, if the home decides in place of another one, for that home.
     pub kind: u32,
     /// Set if the item is part of a large request. It is [`ALL_TOPICS`], or a hash of the topic if the call can be slow.
     pub large_topic: Option<u64>,
 }
 
-/// The [`Class::large_topic`] of a call that combines large requests of any topics.
+/// The [`CallType::large_topic`] of a call that combines large requests of any topics.
 pub const ALL_TOPICS: u64 = 0;
 
 /// A queued request.
@@ -48,7 +48,7 @@ pub trait Waiting {
     fn digest(&self) -> Digest;
     /// A number that only retries of this request share.
     fn request_id(&self) -> i64;
-    fn class(&self) -> Class;
+    fn call_type(&self) -> CallType;
     /// The work that it brings into its call, in keys.
     fn size(&self) -> usize;
     /// A number that identifies its caller's batch, if that should not share a call with another caller's.
@@ -106,12 +106,12 @@ pub struct Unfinished<I> {
     /// Items whose keys were locked.
     pub locked: Vec<I>,
     /// Keys that were in progress, and need a cooldown.
-    pub open: Vec<Digest>,
+    pub in_progress: Vec<Digest>,
 }
 
 impl<I> Default for Unfinished<I> {
     fn default() -> Self {
-        Self { retry: Vec::new(), locked: Vec::new(), open: Vec::new() }
+        Self { retry: Vec::new(), locked: Vec::new(), in_progress: Vec::new() }
     }
 }
 
@@ -137,8 +137,8 @@ pub struct Schedule<I> {
     /// When each cooldown ends, earliest first.
     wakes: VecDeque<(Instant, Digest)>,
     /// The calls in flight, each with its first digest.
-    calls: Vec<(Digest, Class)>,
-    /// When to look for a class that waits behind another; `None` while the queue is empty.
+    calls: Vec<(Digest, CallType)>,
+    /// When to look for a call type that waits behind another; `None` while the queue is empty.
     overtake_at: Option<Instant>,
     last_start: Instant,
     /// The moving average of call durations.
@@ -187,19 +187,19 @@ impl<I: Waiting> Schedule<I> {
             return None;
         }
         let has_lane = self.calls.len() < lanes.calls_max && self.should_start_call(lanes, now);
-        let class = if has_lane { None } else { Some(self.overtaking_class(lanes, now)?) };
-        let mut batch = self.take(class);
+        let call_type = if has_lane { None } else { Some(self.overtaking_call_type(lanes, now)?) };
+        let mut batch = self.take(call_type);
         self.start(&mut batch.entries);
         if let Some(first) = batch.entries.first() {
-            self.calls.push((first.leader.digest(), first.leader.class()));
+            self.calls.push((first.leader.digest(), first.leader.call_type()));
             self.last_start = now;
         }
         Some(batch)
     }
 
-    /// Returns a waiting class that has no call in flight, once the queue has not been empty for [`SLOW_CALL`].
-    /// Oversized items do not overtake: they would only block another connection.
-    fn overtaking_class(&mut self, lanes: Lanes, now: Instant) -> Option<Class> {
+    /// Returns a waiting call type that has no call in flight, once the queue has not been empty for [`SLOW_CALL`]. Oversized items do not
+    /// overtake: they would only block another connection.
+    fn overtaking_call_type(&mut self, lanes: Lanes, now: Instant) -> Option<CallType> {
         if now < *self.overtake_at.get_or_insert(now + SLOW_CALL) {
             return None;
         }
@@ -210,8 +210,8 @@ impl<I: Waiting> Schedule<I> {
         self.queue
             .iter()
             .filter(|item| item.size() <= KEYS_PER_CALL)
-            .map(Waiting::class)
-            .find(|class| self.calls.iter().all(|(_, running)| running != class))
+            .map(Waiting::call_type)
+            .find(|call_type| self.calls.iter().all(|(_, running)| running != call_type))
     }
 
     /// Whether to start a call now. Each has a fixed cost in CPU time and a commit, so a concurrent call to a nearby home pays
@@ -227,7 +227,7 @@ impl<I: Waiting> Schedule<I> {
 
     /// Returns until when new requests need not be enqueued, unless a call ends first.
     pub fn busy_until(&self, lanes: Lanes, now: Instant) -> Option<Instant> {
-        let is_short_call = !lanes.is_remote && matches!(self.calls[..], [(_, Class { large_topic: None, .. })]);
+        let is_short_call = !lanes.is_remote && matches!(self.calls[..], [(_, CallType { large_topic: None, .. })]);
         Some(self.last_start + SHORT_CALL).filter(|until| is_short_call && now < *until)
     }
 
@@ -253,8 +253,8 @@ impl<I: Waiting> Schedule<I> {
         items.into_iter().rev().for_each(|item| self.queue.push_front(item));
     }
 
-    /// Takes one call's items from the queue: those of `class`, or else of the first item's class.
-    fn take(&mut self, mut class: Option<Class>) -> Batch<I> {
+    /// Takes one call's items from the queue: those of `call_type`, or else of the first item's type.
+    fn take(&mut self, mut call_type: Option<CallType>) -> Batch<I> {
         let mut batch: Batch<I> = Batch { entries: Vec::with_capacity(self.queue.len().min(KEYS_PER_CALL)), ..Batch::default() };
         let entries = &mut batch.entries;
         let mut at: HashMap<Digest, usize, DigestBuild> = HashMap::with_capacity_and_hasher(entries.capacity(), DigestBuild::default());
@@ -262,7 +262,7 @@ impl<I: Waiting> Schedule<I> {
         // The digests in `later`. Their other items must wait too, to keep their order.
         let mut deferred: HashSet<Digest, DigestBuild> = HashSet::default();
         let mut keys = 0;
-        let overtakes = class.is_some();
+        let overtakes = call_type.is_some();
         while keys < KEYS_PER_CALL {
             let Some(item) = self.queue.pop_front() else { break };
             let (digest, request) = (item.digest(), item.request_id());
@@ -291,7 +291,7 @@ impl<I: Waiting> Schedule<I> {
                 self.add_locked(item);
             } else if item.is_abandoned() {
                 batch.abandoned += 1;
-            } else if *class.get_or_insert(item.class()) != item.class() {
+            } else if *call_type.get_or_insert(item.call_type()) != item.call_type() {
                 deferred.insert(digest);
                 later.push(item);
             } else if entries.first().is_some_and(|first| first.leader.unshared_batch() != item.unshared_batch()) {
@@ -367,7 +367,7 @@ impl<I: Waiting> Schedule<I> {
                 && item.deadline() > now + LOCK_RETRY_MARGIN + round_trip * 2
                 && !self.in_flight.contains_key(&digest)
                 && !self.cooling_down.contains_key(&digest)
-                && entries.first().is_none_or(|e| e.leader.class().kind == item.class().kind)
+                && entries.first().is_none_or(|e| e.leader.call_type().kind == item.call_type().kind)
             {
                 self.remove_locked(&digest);
                 at.insert(digest, entries.len());
@@ -395,7 +395,7 @@ impl<I: Waiting> Schedule<I> {
 
     /// Frees the digests of a finished call, and requeues its remaining work.
     pub fn end_call(&mut self, ended: Ended<I>, now: Instant) {
-        let Unfinished { retry, locked, open } = ended.unfinished;
+        let Unfinished { retry, locked, in_progress } = ended.unfinished;
         if ended.was_locked_lane || self.locked.is_empty() {
             self.locks_checked = now;
         }
@@ -411,7 +411,7 @@ impl<I: Waiting> Schedule<I> {
         for digest in &ended.digests {
             self.in_flight.remove(digest);
         }
-        for digest in open {
+        for digest in in_progress {
             let waiting = self.parked.remove(&digest).unwrap_or_default();
             self.cooling_down.entry(digest).or_default().extend(waiting);
             self.wakes.push_back((now + COOLDOWN, digest));

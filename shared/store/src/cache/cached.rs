@@ -13,19 +13,19 @@ use crate::tools::sabotage;
 pub struct Cached {
     /// Always `State::Done`, because an open claim can change without any cache being notified.
     pub record: Arc<Record>,
-    /// The end of the home's forget log when the record was read. A later forget of the key invalidates the entry.
+    /// The end of the home's forget log (its numbered list of forgotten keys) when the record was read. A later forget of the key
+    /// invalidates the entry.
     pub as_of: i64,
     /// A hash of the home's id and of the server process that returned the record.
     pub home_id: Uuid,
-    /// Epoch × 2,048 + Postgres timeline. A failover raises the timeline, and a recovery or reshard the epoch. Either invalidates the
-    /// entry.
+    /// A number that rises with each failover, recovery or reshard of the home (see `home/server.rs`), which invalidates the entry.
     pub incarnation: i32,
 }
 
 impl Cached {
     /// Returns an entry if the record is completed.
     pub fn of(record: &Arc<Record>, read_position: ReadPosition, home_id: Uuid) -> Option<Self> {
-        let cacheable = record.state == State::Done || (sabotage::is("caches-in-progress") && record.state == State::InProgress);
+        let cacheable = record.state == State::Done || (sabotage::injects_bug("caches-in-progress") && record.state == State::InProgress);
         cacheable.then(|| Self { record: Arc::clone(record), as_of: read_position.as_of, home_id, incarnation: read_position.incarnation })
     }
 

@@ -15,7 +15,7 @@ use crate::tools::digest_hash::DigestBuild;
 #[derive(Clone)]
 pub struct LocalTier {
     cache: Option<Cache<Digest, Cached, DigestBuild>>,
-    /// Saves computing the digest again, for roughly the keys that are in `cache`.
+    /// Saves computing a key's digest (hash) again, for roughly the keys that are in `cache`.
     pub(crate) digests: Arc<Digests>,
     counts: Arc<Counts>,
 }

@@ -1,4 +1,7 @@
 //! The SQL call for completions in their key's own home: `dedup.complete_v1` in `functions/api/complete_batch.sql`.
+//!
+//! The call passes the version at which the home last verified these topics, so that it can skip that check (`verified.rs`). The version
+//! includes the incarnation, a number that rises with a failover or restore.
 
 use std::sync::Arc;
 
@@ -9,7 +12,7 @@ use uuid::Uuid;
 
 use super::finish_call::{FinishRequest, ResultColumns, read_reply};
 use super::response_rows::{StoredRows, is_blocked, query, sparse};
-use super::verified::Verified;
+use super::verified::VerifiedState;
 use crate::batch::operation::{self, Reply};
 use crate::claims::finish::FinishOutcome;
 use crate::postgres::calls::{array, position_in, record, unreadable};
@@ -21,7 +24,7 @@ pub const COMPLETE: &str = "SELECT * FROM dedup.complete_v1(
     p_groups => $14, p_receipts => $15, p_failed => $16, p_hashes => $17, p_statuses => $18, p_omitted => $19,
     p_media_types => $20, p_headers => $21, p_bodies => $22) /* dedup: finish */";
 
-pub type Call<'a> = operation::Call<'a, Verified<Retention>>;
+pub type Call<'a> = operation::Call<'a, VerifiedState<Retention>>;
 
 /// What a topic keeps of a completed claim.
 #[derive(Debug, Clone, Copy)]
@@ -87,8 +90,8 @@ fn read_retentions(call: &Call<'_>, last: &Row, topics: &[&Topic]) -> Result<Vec
     Ok(retentions)
 }
 
-/// Builds the outcome of a claim from its six values in `dedup.completion_row.records`. Their times are relative to `origin_ms`, and `meta`
-/// holds the record's state, flags and attempt number.
+/// Builds the outcome of a claim from its six values in `dedup.completion_row.records`. Their times are offsets from the base time
+/// `origin_ms`, and `meta` holds the record's state, flags and attempt number.
 fn applied(
     request: &FinishRequest,
     [_, request_hash, fingerprint, first_seen, expires, meta]: [i64; 6],
@@ -98,9 +101,9 @@ fn applied(
 ) -> Option<FinishOutcome> {
     let [fingerprint, first_seen, expires, meta] = [fingerprint, first_seen, expires, meta].map(|value| i32::try_from(value).ok());
     let (first_seen, expires) = (decode_time(origin_ms, first_seen?), decode_time(origin_ms, expires?));
-    // As `dedup.result_kept` decides it.
+    // The same rule as in the SQL function `dedup.result_kept`.
     let result = request.result().filter(|result| !result.omitted && keep_results_ms != 0).cloned();
-    let bounded = result.is_some() && keep_results_ms > 0;
+    let result_expires = result.is_some() && keep_results_ms > 0;
     let record = Arc::new(record(request.token.fence.0, request_hash, fingerprint?, first_seen, expires, at_ms, meta?, result)?);
-    Some(FinishOutcome::Applied { record, replayed: false, at_ms, read_position, bounded, verified: None })
+    Some(FinishOutcome::Applied { record, replayed: false, at_ms, read_position, result_expires, verified: None })
 }

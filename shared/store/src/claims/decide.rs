@@ -1,6 +1,7 @@
 //! Decides checks and claims: route to a home, search the caches, call the home, and cache the result.
 //!
-//! A fallback home is one that decides in place of the key's own, during an outage or for an `eventual` topic.
+//! A fallback home is one that decides in place of the key's own, during an outage or for an `eventual` topic. Caches and homes store a key
+//! under its digest, a hash of the topic, group and key.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,7 +12,7 @@ use futures_util::future::join_all;
 use super::Claims;
 use super::first_until::time_limits;
 use super::provisional::is_unreachable;
-use super::request::{HomeRequest, Texts, TimeLimits};
+use super::request::{HomeRequest, ReadableFields, TimeLimits};
 use crate::batch::item::Wait;
 use crate::cache::cached::Cached;
 use crate::claims::decision::Decision;
@@ -49,7 +50,7 @@ impl Claims {
         results
     }
 
-    /// Uses the deciding home's copy of the topic, and retries if that turns out to be outdated.
+    /// Uses the topic as the called home (the fallback home, if any) stores it, and retries if that copy turns out to be outdated.
     pub(super) async fn decide_in_home(
         &self,
         home: &Home,
@@ -114,9 +115,9 @@ impl Claims {
         if requests.is_empty() {
             return Vec::new();
         }
-        let deciding = fallback.map_or(home, |fallback| fallback.home);
-        let mut span = Traced::tier("home", &deciding.spec.name, requests.len());
-        let mut results = self.queues(deciding.id).decide.submit(requests, wait).await;
+        let called_home = fallback.map_or(home, |fallback| fallback.home);
+        let mut span = Traced::tier("home", &called_home.spec.name, requests.len());
+        let mut results = self.queues(called_home.id).decide.submit(requests, wait).await;
         span.record_results(results.iter().flatten().count());
         drop(span);
         if let Some(fallback) = fallback {
@@ -147,9 +148,12 @@ impl Claims {
         limits: TimeLimits,
         fallback: Option<&Fallback<'_>>,
     ) -> HomeRequest {
-        let needs_texts = request.claim || policy.keep_key == KeepKey::Always || fallback.is_some();
-        let texts =
-            || Texts { group: request.group.clone().into_owned(), key: request.key.clone().into_owned(), owner: request.owner.clone() };
+        let needs_readable = request.claim || policy.keep_key == KeepKey::Always || fallback.is_some();
+        let readable = || ReadableFields {
+            group: request.group.clone().into_owned(),
+            key: request.key.clone().into_owned(),
+            owner: request.owner.clone(),
+        };
         HomeRequest {
             digest,
             topic: Arc::clone(policy),
@@ -158,7 +162,7 @@ impl Claims {
             window: request.window.unwrap_or(policy.window),
             lease_ms: request.claim.then(|| request.lease_ms.unwrap_or(policy.lease_ms)),
             limits,
-            texts: needs_texts.then(|| Box::new(texts())),
+            readable: needs_readable.then(|| Box::new(readable())),
             key_home: fallback.map(|fallback| Arc::clone(&fallback.key_home)),
         }
     }

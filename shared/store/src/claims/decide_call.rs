@@ -1,5 +1,8 @@
 //! The SQL call for checks and claims: `dedup.decide_v4` in `functions/api/decide_batch.sql`, or `dedup.fallback_decide_v1` in a home that
 //! decides in place of the key's own.
+//!
+//! A key is sent as its digest (hash). To grant it is to store its record and return `first`. `verified.rs` explains the version, including
+//! the incarnation, with which the home skips checking the topics again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,13 +14,13 @@ use tokio_postgres::{Error, Row};
 
 use super::request::HomeRequest;
 use super::response_rows::{StoredRows, is_blocked, query, read_record, read_result, sparse};
-use super::verified::{Verified, Version};
+use super::verified::{VerifiedState, Version};
 use crate::batch::operation::{self, LockHolder, Operation, Reply};
 use crate::claims::decision::Decision;
 use crate::home::filter_set::FilterHits;
 use crate::metrics::StoreMetrics;
 use crate::postgres::calls::{array, prepare, record, unreadable};
-use crate::postgres::{CallError, CallResult, ReadPosition, Write};
+use crate::postgres::{CallError, CallResult, CommittedWrite, ReadPosition};
 use crate::rejection::RejectionKind;
 use crate::tools::sabotage;
 
@@ -59,7 +62,7 @@ type Call<'a> = operation::Call<'a, State>;
 /// What earlier calls have shown about a home.
 #[derive(Default)]
 pub struct State {
-    verified: Verified<VerifiedTopic>,
+    verified: VerifiedState<VerifiedTopic>,
     new_keys_in_a_row: AtomicUsize,
 }
 
@@ -119,8 +122,8 @@ impl Operation for Decide {
         request.key_home.is_none()
     }
 
-    /// The claims of a call share rows for their texts (group, key and owner). Such a row is deleted at once only if one call completes all
-    /// its claims. Otherwise `text_sweep.rs` deletes it later, which costs about as much as the claims did.
+    /// The home stores the groups, keys and owners of a call's claims together, several to a row. Such a row is deleted at once only if one
+    /// call completes all its claims. Otherwise `text_sweep.rs` deletes it later, which costs about as much as the claims did.
     fn prefers_own_calls(requests: &[HomeRequest]) -> bool {
         requests.len() >= OWN_CALL_FROM && requests[0].lease_ms.is_some()
     }
@@ -163,7 +166,7 @@ impl Operation for Decide {
     }
 
     fn derive(earlier: &Decision, request: &HomeRequest) -> Option<Decision> {
-        if sabotage::is("followers-inherit") && earlier.verdict == Verdict::First {
+        if sabotage::injects_bug("followers-inherit") && earlier.verdict == Verdict::First {
             return Some(earlier.clone());
         }
         earlier.for_next_request(&request.terms())
@@ -173,8 +176,8 @@ impl Operation for Decide {
         decision.verdict == Verdict::InProgress
     }
 
-    fn write(request: &HomeRequest, decision: &Decision) -> Option<Write> {
-        (decision.verdict == Verdict::First && request.key_home.is_none()).then(|| Write::of(request.digest, &decision.record))
+    fn write(request: &HomeRequest, decision: &Decision) -> Option<CommittedWrite> {
+        (decision.verdict == Verdict::First && request.key_home.is_none()).then(|| CommittedWrite::of(request.digest, &decision.record))
     }
 
     fn count(decision: &Decision, metrics: &StoreMetrics) {
@@ -247,9 +250,9 @@ async fn send(
         &sparse(requests, |r| r.lease_ms),
         &sparse(requests, |r| r.limits.first_until_ms),
         &sparse(requests, |r| r.limits.keep_until_ms),
-        &sparse(requests, |r| Some(r.texts.as_ref()?.group.as_str())),
-        &sparse(requests, |r| Some(r.texts.as_ref().filter(|_| sends_key(r))?.key.as_str())),
-        &sparse(requests, |r| r.texts.as_ref()?.owner.as_deref()),
+        &sparse(requests, |r| Some(r.readable.as_ref()?.group.as_str())),
+        &sparse(requests, |r| Some(r.readable.as_ref().filter(|_| sends_key(r))?.key.as_str())),
+        &sparse(requests, |r| r.readable.as_ref()?.owner.as_deref()),
     ];
     if key_home.is_some() {
         return query(call.client, FALLBACK_DECIDE, &[&common[..], &[&key_home]].concat(), requests.len()).await;
@@ -271,8 +274,8 @@ async fn send(
     query(call.client, DECIDE, &[&common[..], &own].concat(), requests.len()).await
 }
 
-/// Decodes a completed record from `dedup.batch_decision_row.done`. Its times are relative to `origin_ms`. `expires` is the end of its
-/// window, `ends` the time of completion, and `meta` holds its state, flags and attempt number.
+/// Decodes a completed record from `dedup.batch_decision_row.done`. Its times are offsets from the base time `origin_ms`. `expires` is the
+/// end of its window, `ends` the time of completion, and `meta` holds its state, flags and attempt number.
 fn done_record([_, fence, request_hash, fingerprint, first_seen, expires, ends, meta]: [i64; 8], origin_ms: i64) -> Option<Record> {
     let time = |stored: i64| Some(decode_time(origin_ms, stored.try_into().ok()?));
     record(fence, request_hash, fingerprint.try_into().ok()?, time(first_seen)?, time(expires)?, time(ends)?, meta.try_into().ok()?, None)

@@ -1,4 +1,6 @@
 //! Completes, releases and extends claims. A claim's fence is a number that identifies its grant, so that an outdated owner is rejected.
+//!
+//! A token has `decided_in` if a fallback home granted the claim in place of the key's own home (`provisional.rs`).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use crate::rejection::Rejection;
 use crate::tools::grouping::{group_positions, in_item_order};
 use crate::tools::trace::Traced;
 
-/// The lease of an extension that names none, if the topic is unknown.
+/// The lease of an extension that specifies none, if the topic is unknown.
 const DEFAULT_LEASE_MS: i64 = 30_000;
 
 /// An operation on a claim.
@@ -66,8 +68,8 @@ pub enum FinishOutcome {
         at_ms: i64,
         /// The point in the home's history at which the record was read.
         read_position: ReadPosition,
-        /// Whether the result expires at a time that `record` lacks, so that it must not be cached.
-        bounded: bool,
+        /// Whether the result has its own expiry (`keep_results_ms`). `record` lacks that time, so it must not be cached.
+        result_expires: bool,
         /// Set if the operation ended a verification, or replaced one whose lease had expired.
         verified: Option<VerificationResult>,
     },
@@ -127,7 +129,7 @@ impl Claims {
         drop(span);
         let records = items.iter().map(|item| &operations[*item].0).zip(&results).filter_map(|(token, result)| match result {
             // A fallback home's record is not cached, because the key's own home may still keep another grant.
-            Ok(FinishOutcome::Applied { record, read_position, bounded: false, .. }) if token.decided_in.is_none() => {
+            Ok(FinishOutcome::Applied { record, read_position, result_expires: false, .. }) if token.decided_in.is_none() => {
                 Some((token.digest, record, *read_position))
             }
             _ => None,

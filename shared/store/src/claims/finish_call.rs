@@ -11,13 +11,13 @@ use uuid::Uuid;
 
 use super::complete_call::{COMPLETE, Call, Retention, complete};
 use super::response_rows::{query, read_record, sparse};
-use super::verified::Verified;
+use super::verified::VerifiedState;
 use super::verify::{self, Verifier};
 use crate::batch::operation::{LockHolder, Operation, Reply};
 use crate::claims::finish::{FinishOp, FinishOutcome};
 use crate::metrics::StoreMetrics;
 use crate::postgres::calls::{prepare, unreadable};
-use crate::postgres::{CallError, CallResult, ReadPosition, Write};
+use crate::postgres::{CallError, CallResult, CommittedWrite, ReadPosition};
 use crate::rejection::RejectionKind;
 
 macro_rules! statement {
@@ -109,7 +109,7 @@ pub struct Finish;
 impl Operation for Finish {
     type Request = FinishRequest;
     type Response = FinishOutcome;
-    type State = Verified<Retention>;
+    type State = VerifiedState<Retention>;
 
     const NAME: &'static str = "finish";
 
@@ -154,9 +154,9 @@ impl Operation for Finish {
         matches!(outcome, FinishOutcome::LeaseLost { .. })
     }
 
-    fn write(request: &FinishRequest, outcome: &FinishOutcome) -> Option<Write> {
+    fn write(request: &FinishRequest, outcome: &FinishOutcome) -> Option<CommittedWrite> {
         let FinishOutcome::Applied { record, replayed: false, .. } = outcome else { return None };
-        (request.token.decided_in.is_none() && record.fence.0 > 0).then(|| Write::of(request.token.digest, record))
+        (request.token.decided_in.is_none() && record.fence.0 > 0).then(|| CommittedWrite::of(request.token.digest, record))
     }
 
     fn count(outcome: &FinishOutcome, metrics: &StoreMetrics) {
@@ -211,7 +211,7 @@ pub fn read_reply(row: &Row, request: &FinishRequest, read_position: ReadPositio
             replayed: status == "replayed",
             at_ms: row.try_get("at_ms")?,
             read_position,
-            bounded: result_kept == Some("limited"),
+            result_expires: result_kept == Some("limited"),
             verified,
         }),
         ("already-completed", Some(record)) => Reply::Done(FinishOutcome::AlreadyCompleted { record }),

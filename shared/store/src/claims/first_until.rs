@@ -7,7 +7,8 @@ use crate::claims::request::Request;
 use crate::rejection::{Rejection, RejectionKind};
 
 /// A message older than the window cannot be `first`: it may have been processed, and its record may have expired. A key that the service
-/// has issued (`issue.rs`) has its own expiry, and its record is kept until then. Fails if the topic requires such a key, and this is none.
+/// has issued (`issue.rs`) has its own expiry, and its record is kept until then. Fails if the topic requires such a key, and the request
+/// has another.
 pub fn time_limits(policy: &TopicPolicy, secret: &Secret, request: &Request<'_>) -> Result<TimeLimits, Rejection> {
     let too_old_ms = request.sent_at_ms.and_then(|sent| match request.window.unwrap_or_else(|| policy.window_since(sent)) {
         Window::Ms(ms) => Some(sent.saturating_add(ms)),

@@ -72,8 +72,8 @@ async fn allocate(home: &Home, mut callers: Vec<oneshot::Sender<FirstId>>) {
     let (count, deadline) = (i32::try_from(callers.len()).unwrap_or(i32::MAX), Instant::now() + home.link.timeout(TIMEOUT, 2));
     let sql = "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.ids_v1($1, $2, $3) /* dedup: ids */";
     let read = |row: &Row| if_ok(row, |row| row.try_get::<_, Option<Vec<String>>>("first")).map(Option::flatten);
-    match home.query_one(Lane::LockedKeys, deadline, sql, &[&count], read).await {
-        // A caller that has left meanwhile leaves a gap.
+    match home.query_one(Lane::Auxiliary, deadline, sql, &[&count], read).await {
+        // The ids of a caller that has disconnected meanwhile stay unused.
         Ok(ids) => callers.into_iter().zip(ids).for_each(|(caller, first)| drop(caller.send(Ok(first)))),
         Err(rejection) => callers.into_iter().for_each(|caller| drop(caller.send(Err(rejection)))),
     }

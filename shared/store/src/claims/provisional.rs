@@ -30,7 +30,7 @@ enum Reconciled {
 
 /// Whether the home is unreachable and the request certainly had no effect.
 pub fn is_unreachable<A>(result: &Result<A, Rejection>) -> bool {
-    let unknown = sabotage::is("provisional-in-doubt") && matches!(result, Err(Rejection { applied: Applied::Unknown, .. }));
+    let unknown = sabotage::injects_bug("provisional-in-doubt") && matches!(result, Err(Rejection { applied: Applied::Unknown, .. }));
     unknown || matches!(result, Err(Rejection { kind: RejectionKind::HomeUnavailable, applied: Applied::No }))
 }
 
@@ -126,7 +126,7 @@ impl Claims {
         deadline: Instant,
     ) -> Vec<Option<Rejection>> {
         let unknown_outcomes = &self.tiers.homes.get(fallback.key_home.id).backlog.unknown_outcomes;
-        if unknown_outcomes.is_empty() || sabotage::is("provisional-in-doubt") {
+        if unknown_outcomes.is_empty() || sabotage::injects_bug("provisional-in-doubt") {
             return Vec::new();
         }
         let if_unknown = |(request, digest): (&&Request<'_>, &Digest)| {

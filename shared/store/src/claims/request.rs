@@ -86,7 +86,7 @@ impl RequestIdentity {
 #[derive(Debug)]
 pub struct HomeRequest {
     pub digest: Digest,
-    /// The copy that supplied the settings. The home verifies its revision.
+    /// The copy of the topic that supplied the settings. The home verifies its revision.
     pub topic: Arc<TopicPolicy>,
     pub request_hash: RequestHash,
     pub fingerprint: Option<Fingerprint>,
@@ -95,8 +95,8 @@ pub struct HomeRequest {
     pub lease_ms: Option<i64>,
     pub limits: TimeLimits,
     /// `None` for a check whose key is not stored.
-    pub texts: Option<Box<Texts>>,
-    /// The key's own home, if the request goes to a fallback home instead.
+    pub readable: Option<Box<ReadableFields>>,
+    /// The key's own home, if the request goes to a fallback home that decides in its place.
     pub key_home: Option<Arc<KeyHome>>,
 }
 
@@ -109,9 +109,9 @@ pub struct TimeLimits {
     pub keep_until_ms: Option<i64>,
 }
 
-/// The readable parts of a request, for listing claims.
+/// The parts of a request that are stored as plain text, so that operators can list claims. A record has only the digest (hash).
 #[derive(Debug)]
-pub struct Texts {
+pub struct ReadableFields {
     pub group: Group<'static>,
     pub key: Key<'static>,
     pub owner: Option<String>,
@@ -123,7 +123,7 @@ impl HomeRequest {
         RequestTerms { claim, request, fingerprint: self.fingerprint, rules: self.topic.rules() }
     }
 
-    /// Returns the decision for a new key. The home stores the record's times relative to `origin_ms`.
+    /// Returns the decision for a new key. The home stores the record's times as offsets from the base time `origin_ms`.
     pub fn granted(&self, fence: Fence, now_ms: i64, origin_ms: i64, read_position: ReadPosition) -> Decision {
         let Self { request_hash, fingerprint, window, lease_ms, .. } = *self;
         let grant = Grant { request_hash, fingerprint, window, lease_ms, keep_until_ms: self.limits.keep_until_ms };
@@ -142,7 +142,7 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// Returns the record that the home stored (see `dedup.granted_fact`).
+    /// Returns the record that the home stored. The SQL function `dedup.granted_fact` rebuilds it in the same way.
     pub fn record(&self, fence: Fence, now_ms: i64, origin_ms: i64) -> Record {
         let as_stored = |time_ms| decode_time(origin_ms, encode_time(origin_ms, time_ms));
         let expires_ms = now_ms.saturating_add(self.window.to_stored()).max(self.keep_until_ms.unwrap_or(i64::MIN));

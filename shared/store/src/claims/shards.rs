@@ -16,21 +16,21 @@ impl Claims {
     pub(super) async fn finish_with_successors(&self, mut operations: Vec<(ClaimToken, FinishOp)>, deadline: Instant) -> Vec<Finished> {
         let mut results = self.finish_by_home(&operations, deadline).await;
         // The position in `results` of each element of `operations`.
-        let mut origins: Vec<usize> = (0..operations.len()).collect();
+        let mut result_indexes: Vec<usize> = (0..operations.len()).collect();
         let mut forwarded = self.forwarded(&operations, &results);
         while !forwarded.is_empty() {
-            origins = forwarded.iter().map(|(at, _)| origins[*at]).collect();
+            result_indexes = forwarded.iter().map(|(at, _)| result_indexes[*at]).collect();
             operations = forwarded
                 .iter()
                 .map(|(at, home)| (ClaimToken { home: *home, ..operations[*at].0.clone() }, operations[*at].1.clone()))
                 .collect();
             let found = self.finish_by_home(&operations, deadline).await;
             forwarded = self.forwarded(&operations, &found);
-            for (origin, result) in origins.iter().zip(found) {
+            for (index, result) in result_indexes.iter().zip(found) {
                 // Another copy may have changed already.
                 let result = result.map_err(|_| Rejection::unknown());
-                if precedence(&result) > precedence(&results[*origin]) {
-                    results[*origin] = result;
+                if precedence(&result) > precedence(&results[*index]) {
+                    results[*index] = result;
                 }
             }
         }
@@ -43,7 +43,7 @@ impl Claims {
         let mut forwarded = Vec::new();
         for (at, ((token, _), result)) in operations.iter().zip(results).enumerate() {
             let incarnation = match result {
-                // A fallback home issued this fence, so it says nothing about moves of the key's home.
+                // Another home issued this fence in place of the key's own, so it says nothing about reshards of the key's home.
                 _ if token.decided_in.is_some() => continue,
                 Ok(FinishOutcome::Applied { read_position, .. }) => Some(read_position.incarnation),
                 Ok(_) => None,

@@ -1,5 +1,8 @@
-//! Sweeps the packed claim texts of this region's homes. A home packs the groups, keys and owners of up to 32 new claims into one row. A
-//! sweep deletes that row, and gives each claim that is still open its own; see `functions/claims/texts.sql`.
+//! Periodically deletes the rows of `dedup.packed_texts` in this region's homes.
+//!
+//! A record has only the hash of its key. So that operators can list claims, a home also stores their groups, keys and owners ("texts"), up
+//! to 32 new claims to a row. A sweep deletes such a row, and gives each claim that is still open a row of its own; see
+//! `functions/claims/texts.sql`.
 //!
 //! The janitor sweeps too, but it may be stopped or paused, and every list of claims reads all packed rows.
 
@@ -31,8 +34,7 @@ async fn sweep(home: &Home) {
     let sql = "SELECT dedup.sweep_packed_texts_v1($1) /* dedup: sweep packed texts */";
     let mut next = Some(0_i64);
     while let Some(after) = next.filter(|_| home.rejection().is_none()) {
-        let page =
-            home.link.call(Lane::LockedKeys, home.link.timeout(PAGE_TIMEOUT, 4), async |client| scalar(client, sql, &[&after]).await);
+        let page = home.link.call(Lane::Auxiliary, home.link.timeout(PAGE_TIMEOUT, 4), async |client| scalar(client, sql, &[&after]).await);
         next = page.await.unwrap_or_else(|error| {
             // Requests and the health probe report a home that fails.
             tracing::debug!(home = %home.spec.name, error = chain(&error), "cannot sweep packed claim texts");

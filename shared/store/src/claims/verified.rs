@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::postgres::Identity;
 
-/// A state of the home's identity, segments, archives and topics, on one run of its server.
+/// Identifies one state of the home's identity, key partitions, archives and topics, since one start of its server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Version {
     pub id: Uuid,
@@ -27,15 +27,15 @@ struct State<T> {
 }
 
 /// The latest verified state of one home, with what a kind of call needs to know about each topic.
-pub struct Verified<T>(Mutex<Option<State<T>>>);
+pub struct VerifiedState<T>(Mutex<Option<State<T>>>);
 
-impl<T> Default for Verified<T> {
+impl<T> Default for VerifiedState<T> {
     fn default() -> Self {
         Self(Mutex::new(None))
     }
 }
 
-impl<T: Copy> Verified<T> {
+impl<T: Copy> VerifiedState<T> {
     fn lock(&self) -> MutexGuard<'_, Option<State<T>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -24,7 +24,7 @@ pub struct Conflict {
     pub topic: String,
     /// Group.
     pub group: String,
-    /// The key, if the topic stores key texts.
+    /// The key, unless the topic stores only hashes of keys.
     pub key: Option<String>,
     /// Both grants, the valid one first.
     pub sides: Vec<Granted>,

@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 use tokio_postgres::Row;
 use uuid::Uuid;
 
-use super::{FallbackPhase, Pair, STABLE};
+use super::{FallbackPair, FallbackPhase, STABLE};
 use crate::home::link::Lane;
 use crate::home::{Home, Homes};
 use crate::postgres::calls::{array, one, scalar};
@@ -32,32 +32,32 @@ struct Entry {
     json: String,
 }
 
-impl Pair<'_> {
-    /// Ends the outage and delivers entries for one round. `courier` identifies this process.
-    pub(super) async fn deliver(&self, courier: Uuid) {
+impl FallbackPair<'_> {
+    /// Ends the outage and delivers entries for one round.
+    pub(super) async fn deliver(&self, process_id: Uuid) {
         let Self { fallbacks, fallback, key_home, state } = self;
         if !key_home.health.has_been_up_for(STABLE) || fallback.rejection().is_some() {
             return;
         }
         let can_deliver = match state.phase {
             FallbackPhase::Idle => false,
-            FallbackPhase::Outage => fallbacks.set_outage(fallback, key_home, state.epoch, false, call_deadline()).await.is_ok(),
+            FallbackPhase::Outage => fallbacks.set_outage(fallback, key_home, state.version, false, call_deadline()).await.is_ok(),
             FallbackPhase::Delivering => true,
         };
-        // Forgets go first, while the journal still shows which archived grants are newer than they are.
+        // Forgets are applied first, while the journal still shows which archived grants are newer than a forget and must stay.
         if !can_deliver || !self.apply_forgets().await.is_none_or(|progress| progress.is_complete) {
             return;
         }
         let (last_id, until) = (Mutex::new(0), Instant::now() + ROUND);
-        let pages = |_| async { while Instant::now() < until && self.deliver_page(courier, &last_id).await == Ok(true) {} };
+        let pages = |_| async { while Instant::now() < until && self.deliver_page(process_id, &last_id).await == Ok(true) {} };
         join_all((0..PAGES_IN_FLIGHT).map(pages)).await;
         fallback.health.heartbeat_now.notify_one();
     }
 
     /// Delivers the entries after `last_id`. Returns whether another page is likely. Entries of locked keys wait for the next round.
-    async fn deliver_page(&self, courier: Uuid, last_id: &Mutex<i64>) -> Result<bool, Rejection> {
+    async fn deliver_page(&self, process_id: Uuid, last_id: &Mutex<i64>) -> Result<bool, Rejection> {
         let mut after = last_id.lock().await;
-        let entries = self.read_entries(courier, *after).await?;
+        let entries = self.read_entries(process_id, *after).await?;
         let Some(last) = entries.last() else { return Ok(false) };
         *after = last.id;
         drop(after);
@@ -68,11 +68,11 @@ impl Pair<'_> {
     }
 
     /// Returns no entries if it is another process's turn.
-    async fn read_entries(&self, courier: Uuid, after: i64) -> Result<Vec<Entry>, Rejection> {
+    async fn read_entries(&self, process_id: Uuid, after: i64) -> Result<Vec<Entry>, Rejection> {
         let sql = "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.journal_next_v1($1, $2, $3, $4, $5, $6) /* dedup: journal */";
         let read =
             |row: &Row| Ok(Some(array(row, "ids")?.into_iter().zip(array(row, "entries")?).map(|(id, json)| Entry { id, json }).collect()));
-        self.fallback.query_one(Lane::Bulk, call_deadline(), sql, &[&self.state.key_home, &courier, &PAGE_ENTRIES, &after], read).await
+        self.fallback.query_one(Lane::Bulk, call_deadline(), sql, &[&self.state.key_home, &process_id, &PAGE_ENTRIES, &after], read).await
     }
 
     /// Returns the ids of the entries that the key's home has now, or `None` if it cannot take any yet.

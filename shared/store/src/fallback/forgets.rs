@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
-use super::{Fallbacks, Pair};
+use super::{FallbackPair, Fallbacks};
 use crate::home::Home;
 use crate::home::forgets::LogPosition;
 use crate::postgres::calls::{Params, all, from_row};
@@ -42,7 +42,7 @@ impl Fallbacks {
     }
 }
 
-impl Pair<'_> {
+impl FallbackPair<'_> {
     /// Applies new forgets. The next heartbeat reports the log position to the key's home, because forget requests wait for it to advance.
     pub(super) async fn follow_forgets(&self) {
         let Some(Progress { position, .. }) = self.apply_forgets().await else { return };

@@ -53,7 +53,7 @@ struct Slot {
 }
 
 /// A fallback home of this region, and one of the homes that it decides for.
-struct Pair<'a> {
+struct FallbackPair<'a> {
     fallbacks: &'a Fallbacks,
     fallback: &'a Home,
     key_home: &'a Home,
@@ -64,12 +64,12 @@ impl Fallbacks {
     /// Starts the background tasks. Forgets have their own, so that they never wait for a long delivery.
     pub(crate) fn start(homes: &Homes, stop: &CancellationToken) -> Self {
         let this = Self { homes: homes.clone(), slots: homes.iter().map(|_| Slot::default()).collect(), forgets_read: Arc::default() };
-        let courier = Uuid::new_v4();
+        let process_id = Uuid::new_v4();
         this.repeat("journal", DELIVERY_INTERVAL, Arc::default(), stop, move |this| async move {
-            join_all(this.pairs().iter().map(|pair| pair.deliver(courier))).await;
+            join_all(this.pairs().iter().map(|pair| pair.deliver(process_id))).await;
         });
         this.repeat("follow", FORGETS_INTERVAL, Arc::clone(&this.forgets_read), stop, |this| async move {
-            join_all(this.pairs().iter().map(Pair::follow_forgets)).await;
+            join_all(this.pairs().iter().map(FallbackPair::follow_forgets)).await;
         });
         this.repeat("reconciled", WATERMARK_INTERVAL, Arc::default(), stop, |this| async move {
             // After a failure the home keeps its earlier watermark (the time until which all grants are delivered), which is safe.
@@ -100,12 +100,12 @@ impl Fallbacks {
         &self.slots[usize::from(home.id.0)]
     }
 
-    fn pairs(&self) -> Vec<Pair<'_>> {
+    fn pairs(&self) -> Vec<FallbackPair<'_>> {
         let mut pairs = Vec::new();
         for fallback in self.homes.own() {
             for state in &self.slot(fallback).report.load().states {
                 let key_home = self.homes.table().id_of(&state.key_home).map(|id| self.homes.get(id));
-                pairs.extend(key_home.map(|key_home| Pair { fallbacks: self, fallback, key_home, state: state.clone() }));
+                pairs.extend(key_home.map(|key_home| FallbackPair { fallbacks: self, fallback, key_home, state: state.clone() }));
             }
         }
         pairs

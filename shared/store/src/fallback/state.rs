@@ -38,15 +38,16 @@ pub struct FallbackState {
     pub entries: i64,
     /// The age of the oldest queued entry.
     pub age_ms: i64,
-    /// Rises when an outage begins or ends, so that an outdated change fails.
-    pub(super) epoch: i64,
-    /// How far it has applied the other home's forget log. Set once it decides `eventual` topics, whose records it keeps.
+    /// Rises when an outage begins or ends, so that an outdated change fails. SQL calls it `epoch`.
+    pub(super) version: i64,
+    /// How far it has applied the other home's log of forgotten keys. Set once it decides `eventual` topics, whose records it keeps.
+    /// Positions can repeat after a failover or restore, so each includes the incarnation, a number that rises then.
     pub(super) followed: Option<LogPosition>,
     /// The topics that have entries in the journal.
     pub(super) topics: Vec<String>,
 }
 
-/// A snapshot of a home's state as a fallback home, and of its number of conflicts.
+/// A snapshot of a home's state as a fallback home, and of its number of conflicts (keys that two homes both granted).
 #[derive(Debug, Default)]
 pub struct FallbackReport {
     /// One for each home that it has ever decided for.
@@ -84,8 +85,8 @@ fn read_state(row: &Row) -> Result<Option<FallbackState>, tokio_postgres::Error>
     };
     let position = LogPosition { incarnation: row.try_get("forget_incarnation")?, pos: row.try_get("forget_pos")? };
     let followed = row.try_get::<_, bool>("is_eventual")?.then_some(position);
-    let (age_ms, epoch, topics) = (row.try_get("age_ms")?, row.try_get("epoch")?, row.try_get("topics")?);
-    Ok(Some(FallbackState { key_home, phase, entries, age_ms, epoch, followed, topics }))
+    let (age_ms, version, topics) = (row.try_get("age_ms")?, row.try_get("epoch")?, row.try_get("topics")?);
+    Ok(Some(FallbackState { key_home, phase, entries, age_ms, version, followed, topics }))
 }
 
 impl Fallbacks {
@@ -103,21 +104,21 @@ impl Fallbacks {
         let _turn = turn.map_err(|_| Rejection::HOME_UNAVAILABLE)?;
         match self.state(fallback, &key_home.spec.name) {
             FallbackState { phase: FallbackPhase::Outage, .. } => Ok(()),
-            FallbackState { epoch, .. } => self.set_outage(fallback, key_home, epoch, true, deadline).await,
+            FallbackState { version, .. } => self.set_outage(fallback, key_home, version, true, deadline).await,
         }
     }
 
-    /// Begins or ends an outage, unless the state has changed since `epoch`.
+    /// Begins or ends an outage, unless the state has changed since `version`.
     pub(super) async fn set_outage(
         &self,
         fallback: &Home,
         key_home: &Home,
-        epoch: i64,
+        version: i64,
         is_outage: bool,
         deadline: Instant,
     ) -> Result<(), Rejection> {
         let sql = "SELECT dedup.set_side_v1($1, $2, $3, $4, $5), dedup.confirmed_v1() AS confirmed /* dedup: set side */";
-        self.change(fallback, sql, &[&key_home.spec.name, &epoch, &is_outage], deadline).await?;
+        self.change(fallback, sql, &[&key_home.spec.name, &version, &is_outage], deadline).await?;
         tracing::info!(home = key_home.spec.name, fallback_home = %fallback.spec.name, is_outage, "fallback state of home refreshed");
         Ok(())
     }

@@ -1,4 +1,6 @@
-//! Why a home is down. The texts appear in health reports and logs.
+//! Why a home is down. The messages appear in health reports and logs.
+//!
+//! A prefix moves when `dedup reshard` gives its keys to another home. That raises the home's epoch, a counter that a recovery raises too.
 
 use crate::postgres::quorum::split_brain_risk;
 use crate::postgres::{Cause, Durability, HomeProblem, Pulse, TIMED_OUT};

@@ -1,7 +1,7 @@
 //! Probes the Bloom filters of a home's sealed segments (partitions that get no new keys) and archives.
 //!
-//! A call lists the probed filters and their hits, and the home searches everything that they do not cover. A missing, stale,
-//! damaged or foreign filter therefore costs time but never changes a verdict.
+//! A SQL call to the home lists the probed filters and their hits, and the home searches everything that they do not cover. A missing,
+//! stale, damaged or foreign filter therefore costs time but never changes a verdict.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

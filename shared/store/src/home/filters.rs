@@ -60,7 +60,7 @@ struct FilterRow {
 }
 
 /// A home's list of filters, as of one value of its change counter.
-struct Listed {
+struct FilterList {
     change: i64,
     rows: Vec<FilterRow>,
     /// All chosen filters are loaded.
@@ -73,7 +73,7 @@ pub async fn run(homes: Homes, budget: u64, stop: CancellationToken) {
     if budget == 0 {
         return;
     }
-    let mut listed: Vec<Option<Listed>> = homes.iter().map(|_| None).collect();
+    let mut listed: Vec<Option<FilterList>> = homes.iter().map(|_| None).collect();
     loop {
         watched::failpoint("filters");
         for (home, listed) in homes.iter().zip(&mut listed) {
@@ -81,7 +81,7 @@ pub async fn run(homes: Homes, budget: u64, stop: CancellationToken) {
             // A damaged filter may have been replaced, so each retry reads the list again.
             if change >= 0 && listed.as_ref().is_none_or(|l| l.change != change || !l.complete) {
                 match within(list(home)).await {
-                    Ok(rows) => *listed = Some(Listed { change, rows, complete: false }),
+                    Ok(rows) => *listed = Some(FilterList { change, rows, complete: false }),
                     Err(why) => tracing::debug!(home = %home.spec.name, why = chain(&why), "failed to list filters"),
                 }
             }
@@ -107,7 +107,7 @@ pub async fn run(homes: Homes, budget: u64, stop: CancellationToken) {
 }
 
 /// Chooses the filters to load, by home.
-fn choose(homes: &[Arc<Home>], listed: &[Option<Listed>], region: &str, budget: u64) -> Vec<Vec<FilterRow>> {
+fn choose(homes: &[Arc<Home>], listed: &[Option<FilterList>], region: &str, budget: u64) -> Vec<Vec<FilterRow>> {
     let all = listed.iter().enumerate().flat_map(|(h, l)| l.iter().flat_map(move |l| l.rows.iter().map(move |row| (h, row))));
     let mut all: Vec<(usize, &FilterRow)> = all.collect();
     all.sort_by_key(|(h, row)| (homes[*h].spec.region != region, row.bytes));
@@ -170,13 +170,13 @@ async fn load(home: &Home, chosen: &[FilterRow]) -> bool {
 }
 
 async fn load_one(home: &Home, row: &FilterRow) -> Result<Filter, Cause> {
-    let known = home.server.verified().ok_or("not connected to the home yet")?;
+    let server = home.server.verified().ok_or("not connected to the home yet")?;
     let mut load = FilterLoad::begin(&row.head)?;
     let FilterHead { filter_id, home_id, secret_id, location, .. } = *load.head();
     if (filter_id, location, load.head().body_bytes()) != (row.filter_id, row.location, row.bytes) {
         return Err("filter header does not match its segment or archive".into());
     }
-    if home_id != known.first_home_id || known.identity.secret_id != secret_id {
+    if home_id != server.first_home_id || server.identity.secret_id != secret_id {
         return Err("filter belongs to a different home".into());
     }
     let client = connect_once(&home.link.target).await?;

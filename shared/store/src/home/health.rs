@@ -17,20 +17,21 @@ use crate::ownership::MapTracker;
 use crate::postgres::{CallError, is_login_rejected};
 use crate::tools::chain::chain;
 
-/// Failures count once they span this time without a success.
-pub const PERSISTENT: Duration = Duration::from_secs(1);
+/// Failures are reported once they span this time without a success.
+pub const PERSISTENT_FAILURE_TIME: Duration = Duration::from_secs(1);
 /// A probe, the monitor's test call, covers less than a request does, so its success counts only this long after the last failed request.
 const QUIET: Duration = Duration::from_secs(5);
 
 pub struct Health {
     id: HomeId,
     name: String,
+    /// Knows whether the home has yet to apply a move of key prefixes by `dedup reshard`. It gets no requests until then.
     ownership: Arc<MapTracker>,
     status: ArcSwap<Status>,
     failure: Mutex<Option<Failure>>,
     /// A request has written since the monitor last reset this.
     pub has_written: AtomicBool,
-    /// A call has found all its keys locked, as it would if the whole table were.
+    /// Requests a probe, because a call has found all its keys locked, as it would if the whole table were locked.
     pub is_probe_due: AtomicBool,
     /// Triggers an immediate heartbeat.
     pub heartbeat_now: Notify,
@@ -190,7 +191,7 @@ impl Health {
         failure.why = format!("requests fail: {}", chain(error));
         failure.last_request = request.or(failure.last_request);
         failure.rejected = matches!(error, CallError::NotApplied { .. }).then(|| failure.rejected.unwrap_or(operation));
-        if !failure.is_reported && failure.since.elapsed() >= PERSISTENT && self.is_up() {
+        if !failure.is_reported && failure.since.elapsed() >= PERSISTENT_FAILURE_TIME && self.is_up() {
             failure.is_reported = true;
             tracing::warn!(home = %self.name, why = failure.why, "home is down");
             self.heartbeat_now.notify_one();

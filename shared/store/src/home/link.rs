@@ -30,11 +30,11 @@ const REMOTE_CALLS_MAX: usize = 64;
 pub enum Lane {
     /// The least busy of the connections for requests.
     Requests,
-    /// For retries of locked keys, and for short background calls.
-    LockedKeys,
+    /// For retries of keys that another transaction has locked, and for short calls outside batches.
+    Auxiliary,
     /// For unbatched calls, which can wait for locks.
     Operators,
-    /// For statistics, and for delivering a fallback home's grants.
+    /// For statistics, and for copying keys that one home has accepted in place of another.
     Bulk,
 }
 
@@ -54,7 +54,7 @@ pub struct Link {
 pub struct LargeCall {
     /// A hash of the topic, or 0 if the call combines several.
     pub topic: u64,
-    /// It has more work than a call should, because the events of one state machine entity share a transaction. It can take seconds.
+    /// The call exceeds the size limit of a batch, because the events of one state machine entity share a transaction. It can take seconds.
     pub is_oversized: bool,
 }
 
@@ -137,7 +137,7 @@ impl Link {
     pub fn slot(&self, lane: Lane) -> Slot<'_> {
         match lane {
             Lane::Requests => self.request_slot(None),
-            Lane::LockedKeys => self.slot_at(self.size.saturating_sub(1)),
+            Lane::Auxiliary => self.slot_at(self.size.saturating_sub(1)),
             Lane::Operators => self.slot_at(self.size),
             Lane::Bulk => self.slot_at(self.size + 1),
         }

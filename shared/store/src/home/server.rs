@@ -14,15 +14,16 @@ use super::clock::HomeClock;
 use super::last_write::LastWrite;
 use crate::postgres::{Handover, Identity};
 
-/// The identity that the monitor has verified.
+/// The identity that was verified when the instance connected (`monitor/handshake.rs`).
 #[derive(Debug, Clone)]
-pub struct Verified {
+pub struct VerifiedIdentity {
     pub identity: Identity,
     /// The home id in cache entries; see [`cache_id`].
     pub cache_id: Uuid,
     pub epoch: i32,
     /// The id that the home was created with, which its Bloom filters carry. A recovery or reshard changes only the current id.
     pub first_home_id: Uuid,
+    /// The key prefixes that `dedup reshard` has moved from this home to others.
     pub handovers: Vec<Handover>,
 }
 
@@ -39,7 +40,7 @@ pub fn epoch_of(incarnation: i32) -> i32 {
 }
 
 pub struct Server {
-    verified: ArcSwapOption<Verified>,
+    verified: ArcSwapOption<VerifiedIdentity>,
     /// The highest incarnation in any response.
     incarnation: AtomicI32,
     pub clock: HomeClock,
@@ -51,11 +52,11 @@ impl Server {
         Self { verified: ArcSwapOption::empty(), incarnation: AtomicI32::new(0), clock: HomeClock::new(), last_write: LastWrite::default() }
     }
 
-    pub fn verified(&self) -> Option<Arc<Verified>> {
+    pub fn verified(&self) -> Option<Arc<VerifiedIdentity>> {
         self.verified.load_full()
     }
 
-    pub fn set_verified(&self, verified: Verified) {
+    pub fn set_verified(&self, verified: VerifiedIdentity) {
         self.verified.store(Some(Arc::new(verified)));
     }
 

@@ -39,7 +39,7 @@ impl TopicRow {
 /// A position in a home's topic changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TopicsPosition {
-    /// Rises with a failover or restore, which may set `change` back.
+    /// Rises with a failover or restore, which may set `change`, the home's counter of topic changes, back.
     incarnation: i32,
     change: i64,
 }

@@ -37,7 +37,7 @@ pub struct TopicCopies {
 struct Read {
     began: Instant,
     succeeded: bool,
-    /// The home's last change that is known afterwards.
+    /// How far the home's topic changes are known after this read.
     at: TopicsPosition,
     pause_until: Instant,
 }
@@ -86,7 +86,7 @@ impl TopicCopies {
         succeeded
     }
 
-    /// Reads the changed topics, or all of them, over the monitor's connection.
+    /// Reads the changed topics, or all of them, over the connection of the task that polls the home (`monitor/`).
     pub async fn follow(&self, client: &tokio_postgres::Client, reads_all: bool) -> Result<(), tokio_postgres::Error> {
         let mut last_read = self.last_read.lock().await;
         let known = last_read.as_ref().filter(|_| !reads_all).map_or(TopicsPosition::START, |last| last.at);

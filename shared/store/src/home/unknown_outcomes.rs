@@ -20,7 +20,7 @@ pub struct UnknownOutcomes {
 
 #[derive(Default)]
 struct Inner {
-    /// By digest and request id, the sequence number of the request's latest entry in `order`.
+    /// By digest (hash of the key) and request id, the sequence number of the request's latest entry in `order`.
     requests: HashMap<(Digest, i64), u64>,
     order: VecDeque<((Digest, i64), u64)>,
     next: u64,

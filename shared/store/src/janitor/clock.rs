@@ -1,4 +1,5 @@
-//! Detects jumps of a home's clock across connections, restarts and machines, and pauses maintenance after one (a hold).
+//! Detects jumps of a home's clock across connections, restarts and machines, and pauses maintenance after one. That pause is called a
+//! hold.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -136,7 +137,8 @@ pub(super) async fn hold_left_ms(context: &Context) -> Result<Option<i64>, Segme
 
 /// Returns the home's time and the stored state.
 async fn read_state(context: &Context) -> Result<(i64, ClockState), SegmentError> {
-    // Earlier versions stored no time, but they cannot have run after the open segment's rotation was due.
+    // Earlier versions stored no time. They cannot have run later than `EMPTY_SEGMENT_MS` after the open segment's start (`origin_ms`), or
+    // they would have replaced it.
     let sql = "SELECT now_ms, coalesce(c.seen_ms, least(now_ms,
                         (SELECT max(origin_ms) FROM dedup.segments WHERE state = 'open') + $1::bigint)),
                       coalesce(c.ahead_ms, 0), c.jumped_ms

@@ -1,11 +1,13 @@
 //! A connection to a verified home, for the janitor and for commands such as `dedup import`.
+//!
+//! A home keeps recent keys in segments (table partitions), and older ones in compact archives.
 
 use tokio_postgres::Client;
 use uuid::Uuid;
 
 use super::archive::{ArchiveBuilder, Rounding};
 use super::error::SegmentError;
-use super::filter::FilterOrigin;
+use super::filter::FilterParams;
 use super::layout::{self, Change};
 use super::settings::ArchiveSettings;
 use crate::postgres::{HomeProblem, PgTarget, SCHEMA_VERSION, call_verify_schema, connect_once, is_schema_compatible};
@@ -64,7 +66,7 @@ impl HomeConnection {
         Ok(Self { client, settings, failpoint, home_id: row.try_get("home_id")?, secret_id })
     }
 
-    /// Identifies the secret of the home's digests.
+    /// Identifies the secret with which the home's keys are hashed.
     pub fn secret_id(&self) -> [u8; 8] {
         self.secret_id
     }
@@ -74,9 +76,8 @@ impl HomeConnection {
         call_verify_schema(&self.client).await?.map_or(Ok(()), |why| Err(SegmentError::Refused(why)))
     }
 
-    /// Returns the times from which an archive's timestamps are rounded: the home's clock, and the horizon up to which expired records
-    /// may be dropped. Later ones must stay, because they may conflict with a claim that a fallback home accepted during an outage and
-    /// has not yet copied here.
+    /// Returns the home's time, and the horizon up to which expired records may be dropped. Records that expired later must stay: they may
+    /// conflict with a claim that another home accepted during an outage and has not yet copied here.
     pub async fn times(&self) -> Result<Rounding, SegmentError> {
         self.times_until(i64::MAX).await
     }
@@ -89,13 +90,13 @@ impl HomeConnection {
         Ok(Rounding { now_ms: row.try_get(0)?, horizon_ms: row.try_get(1)?, base_ms: self.settings.segment_ms })
     }
 
-    pub(super) fn filter_origin(&self) -> FilterOrigin {
-        FilterOrigin { home_id: self.home_id, secret_id: self.secret_id, fpr: self.settings.filter_fpr }
+    pub(super) fn filter_params(&self) -> FilterParams {
+        FilterParams { home_id: self.home_id, secret_id: self.secret_id, fpr: self.settings.filter_fpr }
     }
 
     /// Returns a builder that works at full speed, in a transaction of this connection.
     pub fn archive_builder(&self) -> ArchiveBuilder {
-        ArchiveBuilder::new(self.filter_origin(), self.failpoint)
+        ArchiveBuilder::new(self.filter_params(), self.failpoint)
     }
 
     /// Returns once lookups use a built archive. If the caller dies first, the home's janitor publishes it.

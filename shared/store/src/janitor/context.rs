@@ -1,7 +1,7 @@
 //! What a janitor task works with: a Postgres session, the settings, and the home's time, checked for clock jumps (`clock.rs`).
 //!
-//! The layout is the set of segments and archives that lookups search. A change of it is settled once all transactions that read the old
-//! layout have ended.
+//! The layout is the set of segments (partitions of recent keys) and archives (of older keys) that lookups search. A change of it is
+//! settled once all transactions that read the old layout have ended.
 
 use std::time::{Duration, Instant};
 

@@ -18,15 +18,15 @@ pub enum SegmentError {
     /// The database is not the configured home, or this program cannot use it.
     #[error("{0}")]
     NotThisHome(String),
-    /// The operation is not possible now. The text says what to do.
+    /// The operation is not possible now. The message says what to do.
     #[error("{0}")]
     Refused(String),
-    /// A block is damaged or missing.
+    /// A block of an archive is damaged or missing.
     #[error("failed to read a block of archive {archive}")]
     Block {
         /// The archive's id.
         archive: i32,
-        /// The digest at which the block should start.
+        /// The digest (hash of a key) at which the block should start.
         first: Uuid,
         /// What is wrong with it.
         #[source]

@@ -1,4 +1,4 @@
-//! Stores the Bloom filter of a segment or archive. `mod.rs` defines both.
+//! Stores the Bloom filter of a segment (a partition of recent keys) or an archive (of older keys), which lets most lookups skip it.
 
 use dedup_core::FilterHead;
 use sha2::{Digest as _, Sha256};
@@ -12,7 +12,7 @@ pub(super) const CHUNK_BLOCKS: u32 = 8_192;
 
 /// The fields of a filter's header that all filters of a home share.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct FilterOrigin {
+pub(super) struct FilterParams {
     pub home_id: Uuid,
     pub secret_id: [u8; 8],
     /// The target false positive rate.
@@ -45,9 +45,15 @@ impl FilterWriter {
         self.sum.clone().finalize().into()
     }
 
-    /// Stores and returns the filter's header. `location` is a segment's id or an archive's negated id.
-    pub async fn finish(self, tx: &Transaction<'_>, origin: FilterOrigin, location: i32, keys: u64) -> Result<FilterHead, SegmentError> {
-        let FilterOrigin { home_id, secret_id, fpr } = origin;
+    /// Stores and returns the filter's header. `location`, stored as `place`, is a segment's id or an archive's negated id.
+    pub async fn finish(
+        self,
+        tx: &Transaction<'_>,
+        filter_params: FilterParams,
+        location: i32,
+        keys: u64,
+    ) -> Result<FilterHead, SegmentError> {
+        let FilterParams { home_id, secret_id, fpr } = filter_params;
         let (filter_id, blocks, fpr_ppb) = (self.id, self.blocks, (fpr * 1e9) as u32);
         let head = FilterHead { filter_id, home_id, secret_id, location, blocks, keys, fpr_ppb, body_sum: self.body_sum() };
         let bytes = i64::try_from(head.body_bytes()).unwrap_or(i64::MAX);

@@ -1,6 +1,8 @@
-//! Calls the SQL functions that change the layout: the segments and archives that lookups search.
+//! Calls the SQL functions that change the layout: the set of segments (partitions of recent keys) and archives (of older keys) that
+//! lookups search.
 //!
-//! A change is settled once the transactions that read the old layout have ended. `functions/janitor/settle.sql` explains why.
+//! A change is settled once the transactions that read the old layout have ended. The next change of that segment or archive must wait for
+//! that; see `functions/janitor/settle.sql`.
 
 use std::fmt;
 
@@ -18,7 +20,7 @@ pub(super) enum Change {
     Applied,
     /// An open transaction is in the way.
     Blocked,
-    /// The stored state does not allow the change. This is the function's status.
+    /// The stored state does not allow the change. The string is the status that the SQL function returned.
     Rejected(String),
 }
 

@@ -1,4 +1,4 @@
-//! Lists the segments (warm partitions) and archives (cold tier) of each home, for operators.
+//! Lists each home's segments (table partitions of recent keys) and archives (compacted older keys), for operators.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,7 +14,7 @@ use crate::rejection::Rejection;
 /// A segment or an archive.
 #[derive(Debug, Clone)]
 pub struct SegmentInfo {
-    /// A segment's id, or an archive's negated id.
+    /// A segment's id, or an archive's negated id. SQL calls it `place`.
     pub location: i32,
     /// A segment is `prepared`, `open` (gets new keys), `sealed`, `frozen` (immutable), and then `cold` (archived) or `dropped`.
     /// An archive is `built`, `cold` (in use), and then `dead` (awaits deletion).
@@ -33,7 +33,7 @@ pub struct SegmentInfo {
     pub filter_bytes: Option<i64>,
     /// Keys in the filter.
     pub filter_keys: Option<i64>,
-    /// How often an archive's digests were merged.
+    /// How many merges of archives an archive's keys have been through.
     pub level: Option<i32>,
     /// End of an archive's last window, ms.
     pub expires_ms: Option<i64>,

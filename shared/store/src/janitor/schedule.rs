@@ -94,6 +94,7 @@ impl<'a> Schedule<'a> {
     fn skips_round(&mut self, activity: &str) -> bool {
         let (Some(idle), Some(time)) = (&mut self.idle, self.context.trusted) else { return false };
         idle.skipped += 1;
+        // The delay is also limited to `segment_ms`, the age at which the partition for new keys is replaced.
         let delays_ms = 0..IDLE_MS_MAX.min(self.context.home.settings.segment_ms);
         idle.activity == activity && idle.skipped <= SKIPPED_ROUNDS_MAX && delays_ms.contains(&(time.home_ms - idle.at_ms))
     }

@@ -1,8 +1,8 @@
 //! Starts a home's janitor, its background maintenance. Only the janitor with the leader lock runs tasks, in two Postgres sessions.
 //!
-//! The tasks that change segments and archives run in the session that holds the leader lock, so a janitor that has lost the lock
-//! cannot change them. A merge of archives can occupy that session for an hour, so the clean-ups have another one. They are safe without
-//! the lock.
+//! The tasks that change segments (partitions of recent keys) and archives (of older keys) run in the session that holds the leader lock,
+//! so a janitor that has lost the lock cannot change them. A merge of archives can occupy that session for an hour, so the clean-ups have
+//! another one. They are safe without the lock.
 
 use std::convert::Infallible;
 

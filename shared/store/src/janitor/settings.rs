@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-/// How archives are built.
+/// How archives, the compact form of old completed keys, are built.
 #[derive(Debug, Clone, Copy)]
 pub struct ArchiveSettings {
     /// The age at which the segment (partition) for new keys is sealed and replaced. Archives round expiry times up to a multiple of it.
     pub segment_ms: i64,
     /// The false positive rate of Bloom filters.
     pub filter_fpr: f64,
-    /// Other homes exist, so a grant of theirs may still conflict with a record that has expired here.
+    /// Whether other homes exist. A key that they accepted during an outage may still conflict with a record that has expired here.
     pub has_other_homes: bool,
     /// The time between two attempts to change the layout, which is the set of segments and archives that lookups search.
     pub layout_pause: Duration,
@@ -36,7 +36,7 @@ pub struct JanitorSettings {
     pub pause_after_clock_jump: Duration,
     /// How long a session may block a layout change before it is terminated, or 0 for no limit.
     pub max_caller_transaction_ms: i64,
-    /// The retention of the forget log, which must exceed that of cached records.
+    /// The retention of the log of forgotten keys, which must exceed that of cached records.
     pub forgets_keep_ms: i64,
     /// The retention of the audit log.
     pub audit_keep_ms: i64,

@@ -1,4 +1,4 @@
-//! Applies events to the entities of state machines (see `mod.rs`), and reads entities.
+//! Applies events to the entities of state machines, and reads entities. An entity, such as one order, is in one of its machine's states.
 //!
 //! Each event has a record, like any other key. Its effect (the transition that it caused) never changes, so it is cached with that record.
 //! An entity's current state is always read from its home.
@@ -139,7 +139,8 @@ impl Machines {
         self.tiers.find_cached(home, &digests, |i, cached, now_ms, tier| from_cache(&events[i], cached, now_ms, tier)).await
     }
 
-    /// Caches a committed event's record together with its effect. Only events without a lease qualify, because they are complete at once.
+    /// Caches a committed event's record together with its effect. Only events without a lease (`one_shot`) qualify, because they are
+    /// complete at once.
     fn cache_response(&self, home: &Home, response: &EventDecision) {
         if let (Some(record), Some(effect)) = (&response.record, &response.effect)
             && record.one_shot

@@ -1,4 +1,4 @@
-//! The SQL calls that read the entities of state machines (see `mod.rs`), and find the claim on an event's follow-up work.
+//! The SQL calls that read the entities (such as orders) that state machines track, and find the claim on an event's follow-up work.
 
 use deadpool_postgres::Client;
 use dedup_core::Digest;
@@ -11,7 +11,7 @@ use crate::postgres::calls::{Decoded, array, from_row, scalar};
 pub const ENTITY: &str = "SELECT *, 0::bigint AS as_of, dedup.confirmed_v1() AS confirmed
                             FROM dedup.entity_v1($1, $2, $3) /* dedup: entity */";
 
-/// Returns `None` if the entity does not exist.
+/// Returns `None` if the entity does not exist. `settled_state` is its state before the oldest event that is still stored.
 pub fn read_entity(row: &Row) -> Decoded<Option<Entity>> {
     let Some(entity_version) = row.try_get("entity_version")? else { return Ok(None) };
     let (version, event): (Vec<Option<i64>>, Vec<Option<String>>) = (array(row, "version")?, array(row, "event")?);
@@ -25,7 +25,7 @@ pub fn read_entity(row: &Row) -> Decoded<Option<Entity>> {
     Ok(Some(from_row!(row, Entity { state, changed_ms, settled_state; version: entity_version, events: past.collect() })))
 }
 
-/// Returns the digest of the event's claim that `GET /v1/claims` lists under `key`.
+/// Returns the digest (hash) of the event's claim that `GET /v1/claims` lists under `key`.
 pub async fn call_event_claim(client: &Client, machine: &str, key: &str) -> Result<Option<Digest>, CallError> {
     let sql = "SELECT dedup.event_claim_v1($1, $2) /* dedup: event claim */";
     Ok(scalar::<Option<_>>(client, sql, &[&machine, &key]).await?.map(Digest))

@@ -1,4 +1,5 @@
-//! The batched SQL call that applies state machine events (see `mod.rs`): `dedup.apply_events_v2` in `functions/api/events.sql`.
+//! The batched SQL call that applies events to the entities (such as orders) that state machines track: `dedup.apply_events_v2` in
+//! `functions/api/events.sql`.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ use crate::postgres::{CallError, CallResult, ReadPosition, classify};
 use crate::rejection::RejectionKind;
 
 /// Returns a row for each event, or one row if the status is not `ok`. Every row repeats the columns of the whole call, which `CallResult`
-/// reads. `r.f` is the event's stored record, if it already had one.
+/// reads. `r.f` is the event's stored record, if it already had one. A new record returns only its fence, and stores its times as offsets
+/// from the base time `origin_ms`.
 const APPLY: &str = "
     SELECT a.status, a.as_of, a.incarnation, a.home_ms, a.confirmed, a.origin_ms, a.fences[r.ordinality] AS new_fence,
            r.verdict, r.replayed, r.from_state, r.to_state, r.version, r.at_ms AS applied_ms, r.state, r.compensate,

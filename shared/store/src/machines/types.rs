@@ -1,4 +1,5 @@
-//! The request and response types of state machines (see `mod.rs`).
+//! The request and response types of state machines. An entity, such as one order, is in one of its machine's states, and events move it to
+//! the next.
 //!
 //! A machine can order events by the time at which they occurred. An event is then late if it arrives after one that occurred later.
 //! A compensating action, such as `refund`, is a name from the machine's definition. The service returns it and never runs it.
@@ -35,7 +36,7 @@ pub struct EventQuery<'a> {
 /// Events of one entity, which are applied in order and in one transaction.
 #[derive(Debug, Clone)]
 pub struct EntityEvents {
-    /// The entity's digest.
+    /// The digest (hash) of the entity's key.
     pub entity: Digest,
     /// The entity's key.
     pub name: Key<'static>,

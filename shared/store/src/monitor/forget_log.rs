@@ -1,7 +1,8 @@
 //! Follows a home's forget log, evicts its keys from the caches, and reports the progress to the home.
 //!
-//! The log has a numbered entry for each key that was forgotten (deleted on request) and for each topic change. A forget request waits for
-//! the instances' reports in `propagation.rs`.
+//! The log has a numbered entry for each key that was forgotten (deleted on request) and for each topic change. Positions in it are valid
+//! for one incarnation of the home, which ends with a failover or restore. A forget request waits for the instances' reports in
+//! `propagation.rs`.
 
 use std::time::{Duration, Instant};
 
@@ -49,7 +50,7 @@ impl Monitor {
         if !is_complete {
             self.home.health.heartbeat_now.notify_one();
         }
-        if entries.is_empty() || sabotage::is("back-fill-after-forget") {
+        if entries.is_empty() || sabotage::injects_bug("back-fill-after-forget") {
             return Ok(());
         }
         entries.iter().for_each(|(_, digest)| tiers.local.forget(digest));

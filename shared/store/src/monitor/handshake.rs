@@ -1,6 +1,8 @@
 //! Connects to a home, measures the round-trip time, and verifies that the database is the expected home.
 //!
-//! `home/link.rs` defines a remote and a distant home, `home/server.rs` the epoch and incarnation, and `heartbeat.rs` a confirmed primary.
+//! A home is remote beyond [`LOCAL_ROUND_TRIP`], and distant beyond [`DISTANT`]. Its epoch is a counter that rises with a recovery or
+//! reshard, and its incarnation combines the epoch with the Postgres timeline. A primary is confirmed while a synchronous standby has
+//! recently acknowledged one of its commits.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -16,7 +18,7 @@ use crate::claims::decide_call::Decide;
 use crate::claims::finish_call::Finish;
 use crate::home::DownReason;
 use crate::home::link::{DISTANT, LOCAL_ROUND_TRIP, Slot};
-use crate::home::server::{Verified, cache_id};
+use crate::home::server::{VerifiedIdentity, cache_id};
 use crate::machines::operation::Apply;
 use crate::postgres::{
     Cause, HomeProblem, Identity, NotificationConnection, ShardState, call_hello, call_pulse, check_home, confirm_with_standbys,
@@ -118,7 +120,7 @@ impl Monitor {
         }
         let ShardState { handovers, first_home_id, .. } = hello.shards;
         let cache_id = cache_id(hello.home_id, &tiers.homes.ownership.opened_as(home.id));
-        home.server.set_verified(Verified { identity, cache_id, epoch: hello.epoch, first_home_id, handovers });
+        home.server.set_verified(VerifiedIdentity { identity, cache_id, epoch: hello.epoch, first_home_id, handovers });
         Ok(())
     }
 

@@ -1,7 +1,7 @@
-//! Polls a home each second and after each notification, and reads what has changed.
+//! Polls a home each second and after each notification, and reads what has changed: its topics, Bloom filters and log of forgotten keys.
 //!
-//! The poll also reads the home's fallback report, which lists the unreachable homes whose requests it answers in their
-//! place (`fallback/mod.rs`).
+//! The poll also reads the home's fallback report, which lists the unreachable homes whose keys it decides in their place
+//! (`fallback/mod.rs`).
 //!
 //! A primary with synchronous standbys is trusted only while it is confirmed: a standby has acknowledged one of its commits in the last
 //! two seconds. Otherwise a standby may have been promoted.

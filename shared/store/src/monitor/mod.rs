@@ -1,8 +1,9 @@
 //! Keeps an instance's view of one home current (its identity, topics, forget log and clock), over a connection of its own, and marks the
 //! home as up or down.
 //!
-//! While the home is down, only the monitor tries to reach it, with a jittered backoff. Logs and SQL call its connection the feed.
-//! `forget_log.rs` explains the forget log, and `heartbeat.rs` how standbys confirm a primary.
+//! While the home is down, only the monitor tries to reach it, with a jittered backoff. Logs and SQL call its connection the feed. The
+//! forget log lists the keys to evict from caches (`forget_log.rs`). A primary is trusted only while its synchronous standbys confirm it by
+//! acknowledging its commits (`heartbeat.rs`).
 
 mod forget_log;
 mod handshake;

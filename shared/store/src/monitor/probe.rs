@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::home::Home;
-use crate::home::health::PERSISTENT;
+use crate::home::health::PERSISTENT_FAILURE_TIME;
 use crate::home::link::Lane;
 use crate::postgres::{call_probe, classify};
 
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn keep_probing(home: &Home) -> Infallible {
     let (health, mut last_evidence) = (&home.health, Instant::now());
     loop {
-        tokio::time::sleep(PERSISTENT).await;
+        tokio::time::sleep(PERSISTENT_FAILURE_TIME).await;
         let has_written = health.has_written.swap(false, Ordering::Relaxed);
         let is_due = health.is_probe_due.swap(false, Ordering::Relaxed) && !has_written;
         if has_written || !health.accepts_requests() {

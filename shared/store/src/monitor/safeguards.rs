@@ -15,7 +15,7 @@ use crate::postgres::{Hello, call_verify_schema};
 
 const SCHEMA_INTERVAL: Duration = Duration::from_secs(1);
 const HOSTS_INTERVAL: Duration = Duration::from_secs(10);
-/// A host that is slower than this is compared the next time, so that it delays no start for long.
+/// A slower host is left to the next comparison of hosts, so that it cannot delay an instance's start for long.
 const HOST_TIMEOUT: Duration = Duration::from_secs(1);
 /// An unchanged position is saved this often, because Redis may have lost it.
 const SAVE_AGAIN: Duration = Duration::from_secs(60);
@@ -65,8 +65,8 @@ impl Monitor {
 
     /// Saves the home's position at shutdown. Otherwise a restore while no instance runs could lose the last second's keys unnoticed.
     pub(super) async fn save_final_position(&self, client: &Client) {
-        if let (Ok(()), Some(known)) = (self.exchange_map(client, Report::FinalPosition).await, self.home.server.verified()) {
-            self.sync_position(known.first_home_id).await;
+        if let (Ok(()), Some(server)) = (self.exchange_map(client, Report::FinalPosition).await, self.home.server.verified()) {
+            self.sync_position(server.first_home_id).await;
         }
     }
 
@@ -77,8 +77,8 @@ impl Monitor {
             self.exchange_map(client, Report::Position).await?;
             let history = self.ownership().history_of(self.home.id);
             let is_saved = saved.as_ref().is_some_and(|(old, at): &(_, Instant)| *old == history && at.elapsed() < SAVE_AGAIN);
-            if let (false, Some(known)) = (is_saved, self.home.server.verified()) {
-                saved = self.sync_position(known.first_home_id).await.then(|| (history, Instant::now()));
+            if let (false, Some(server)) = (is_saved, self.home.server.verified()) {
+                saved = self.sync_position(server.first_home_id).await.then(|| (history, Instant::now()));
             }
         }
     }

@@ -25,7 +25,7 @@ pub struct StoredState {
     /// Whether `dedup recover --as-copy` has separated the home from its original deployment.
     #[serde(default)]
     pub is_copy: bool,
-    /// Why the home must not decide.
+    /// Why the home is suspended, if it is.
     pub suspended: Option<String>,
     /// The time of its last checkpoint.
     pub checkpoint_ms: i64,
@@ -75,7 +75,7 @@ pub enum Report {
 pub struct Exchanged {
     /// The home's state, with the merged map.
     pub state: HomeState,
-    /// Why the home must not decide.
+    /// Why the home is suspended, if it is.
     pub suspended: Option<String>,
     /// The possible loss that no operator has acknowledged.
     pub loss: Option<Loss>,

@@ -55,7 +55,8 @@ impl Primary {
         Ok(Some(Self { address: login.service.address(), login, client, started, stored }))
     }
 
-    /// Returns its address and position: the three counters that show how far it has advanced.
+    /// Returns its address and position: the three counters that show how far it has advanced. The epoch rises with a recovery or reshard,
+    /// the Postgres timeline with a failover, and dedup's checkpoint about once a second while the home accepts keys.
     pub fn describe(&self) -> String {
         let position = self.stored.state.position;
         format!("{} (epoch {}, timeline {}, checkpoint {})", self.address, position.epoch, position.timeline, position.checkpoint)
@@ -88,8 +89,8 @@ impl Hosts {
             };
             hosts.others.push(OtherHost { description: format!("{address} {why}"), is_unreadable });
         }
-        // Rank first by the position that instances have recorded in the host's ownership map (see `mod.rs`). By its own position, a
-        // standby that was promoted by mistake and never used would win, because it has a later timeline.
+        // Rank first by the position that instances have recorded in the host's ownership map, which tracks how far each home has advanced.
+        // By its own position, a standby that was promoted by mistake and never used would win, because it has a later timeline.
         let rank = |HomeState { name, map, position, .. }: &HomeState| (map.position_of(name).map(Position::rank), position.rank());
         hosts.primaries.sort_by_key(|primary| Reverse(rank(&primary.stored.state)));
         hosts

@@ -1,7 +1,7 @@
 //! Spreads the ownership map between homes, and suspends those that are behind it.
 //!
 //! The map records which home owns each prefix, and each home's position: how far its database has advanced. A database that is behind it
-//! is an old backup or a replaced primary, and must not decide.
+//! is an old backup or a replaced primary, and is suspended: it returns no verdicts.
 //!
 //! Homes never connect to each other. Instances (`tracker`) and commands (`survey`) carry the map.
 

@@ -94,7 +94,7 @@ impl Survey {
         self.homes.get(home).map(|(_, stored)| &stored.state)
     }
 
-    /// Returns why a home must not decide.
+    /// Returns why a home is suspended, if it is.
     pub fn suspension(&self, home: &str) -> Option<Suspension> {
         let state = &self.stored(home)?.state;
         let mut map = state.knowledge();
@@ -112,7 +112,7 @@ impl Survey {
         self.homes.values().map(|(_, stored)| stored)
     }
 
-    /// Returns the possible loss of a home that no operator has acknowledged, even if the home has yet to record it.
+    /// Returns the period whose keys a home may have lost, even if it has yet to record that, unless an operator has acknowledged it.
     pub fn loss(&self, home: &str) -> Option<Loss> {
         let stored = self.stored(home)?;
         let mut map = stored.state.knowledge();

@@ -1,7 +1,8 @@
 //! An instance's copy of the ownership map, and what it means for each home.
 //!
 //! The map records who owns each prefix, the moves of prefixes by `dedup reshard`, and how far each home has advanced. A move copies a
-//! prefix from a source home to target homes, and then hands it over. `exchange.rs` explains exchanges, losses and suspended homes.
+//! prefix from a source home to target homes, and then hands it over. An exchange merges this copy with a home's (`exchange.rs`). A home
+//! that is behind the map is suspended and returns no verdicts. A loss is a period whose keys a home may lack.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -104,7 +105,7 @@ impl MapTracker {
         }
     }
 
-    /// Reads the home's map at the start of the process, without judging the home.
+    /// Reads the home's map at the start of the process, without checking yet whether the home is behind.
     pub async fn read_first(&self, home: HomeId, client: &Client) -> Result<(), tokio_postgres::Error> {
         if !self.flags(home).tried.is_cancelled() {
             self.merge(&read_state(client).await?.state.knowledge());

@@ -1,7 +1,7 @@
 //! Calls that check whether a home can give verdicts.
 //!
-//! An incarnation is a number that rises with each failover or restore of the home. `functions/base/confirmed.sql` explains how standbys
-//! confirm a primary.
+//! An incarnation is a number that rises with each failover or restore of the home. A primary is confirmed while a synchronous standby has
+//! recently acknowledged one of its commits; see `functions/base/confirmed.sql`.
 
 use dedup_core::{Digest, Fence, Record, State};
 use tokio_postgres::Client;
@@ -9,16 +9,16 @@ use tokio_postgres::types::Type;
 
 use super::calls::{Argument, JsonText, from_row};
 
-/// A committed grant or completion.
+/// A new record or a completion that the home has committed. It must still exist after a failover or restore.
 #[derive(Debug, Clone, Copy)]
-pub struct Write {
+pub struct CommittedWrite {
     digest: Digest,
     fence: Fence,
     is_done: bool,
     expires_ms: i64,
 }
 
-impl Write {
+impl CommittedWrite {
     pub fn of(digest: Digest, record: &Record) -> Self {
         Self { digest, fence: record.fence, is_done: record.state == State::Done, expires_ms: record.expires_ms }
     }
@@ -78,7 +78,12 @@ pub async fn call_diagnosis(client: &Client) -> Result<Diagnosis, tokio_postgres
 
 /// Makes the home record a loss if it was restarted or restored after `at_ms` and lacks the write. `incarnation` is the home's at the time
 /// of the write.
-pub async fn call_check_last_write(client: &Client, write: &Write, incarnation: i32, at_ms: i64) -> Result<(), tokio_postgres::Error> {
+pub async fn call_check_last_write(
+    client: &Client,
+    write: &CommittedWrite,
+    incarnation: i32,
+    at_ms: i64,
+) -> Result<(), tokio_postgres::Error> {
     let arguments: [Argument<'_>; 6] = [
         (&write.digest.0, Type::UUID),
         (&write.fence.0, Type::INT8),
@@ -96,6 +101,7 @@ pub struct Pulse {
     /// The end of the log of forgotten keys and topic changes.
     pub forget_pos: i64,
     pub topics_change: i64,
+    /// Counts the changes of the partitions and archives that hold keys, and of their Bloom filters.
     pub segments_change: i64,
     /// Rises with a failover or restore. It is 0 on a standby.
     pub incarnation: i32,

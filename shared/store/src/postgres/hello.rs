@@ -24,7 +24,7 @@ pub struct Hello {
     pub prefixes: Vec<String>,
     pub secret_id: Vec<u8>,
     pub secret: Vec<u8>,
-    /// Rises with a recovery or reshard. It is the first part of every fence (the fencing token of a claim).
+    /// A counter that rises with a recovery or reshard. It is the first part of every fence (the fencing token of a claim).
     pub epoch: i32,
     pub schema: i32,
     /// The oldest [`CLIENT_VERSION`] that may use the home.

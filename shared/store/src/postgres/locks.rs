@@ -1,12 +1,12 @@
 //! The Postgres advisory locks that Rust code takes directly, some before the SQL functions are installed. `functions/base/locks.sql` has
-//! the others. `janitor/mod.rs` explains segments and archives, in which keys are stored.
+//! the others.
 
 use std::fmt;
 
 /// An advisory lock. It is displayed as the two arguments of Postgres's lock functions.
 #[derive(Debug, Clone, Copy)]
 pub enum AdvisoryLock {
-    /// Shared by every transaction that reads the layout: the set of segments and archives in use.
+    /// Shared by every transaction that reads the layout: the set of segments (table partitions) and archives that hold keys.
     Layout = 1,
     /// Lets one migration run at a time.
     Migration = 2,

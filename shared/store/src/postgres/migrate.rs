@@ -407,8 +407,8 @@ async fn transact<T>(
     }
 }
 
-/// Raises the home's epoch, the leading part of every fence, and returns the new one. This requires the owner's login. Later fences exceed
-/// all earlier ones, and the home's cache entries become invalid.
+/// Raises the home's epoch, a counter that is the leading part of every fence, and returns the new one. This requires the owner's login.
+/// Later fences exceed all earlier ones, and the home's cache entries become invalid.
 pub async fn raise_epoch(target: &PgTarget, reason: &str) -> Result<i32, MigrateError> {
     let client = connect_once(target).await?;
     Ok(client.query_one("SELECT dedup.raise_epoch_v1($1) /* dedup: raise epoch */", &[&reason]).await?.try_get(0)?)

@@ -26,7 +26,7 @@ pub enum Cause {
     /// The response has an unexpected shape. The call may have committed.
     #[error("failed to decode the database response")]
     Unreadable(#[source] tokio_postgres::Error),
-    /// A filter is invalid.
+    /// A Bloom filter is invalid.
     #[error(transparent)]
     Filter(#[from] FilterError),
     /// A problem detected by this crate.

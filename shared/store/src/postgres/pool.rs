@@ -18,7 +18,7 @@ struct Connector {
     target: PgTarget,
     host: Arc<AtomicUsize>,
     warnings: Arc<AtomicU64>,
-    /// The batcher's runtime. Connections run there, so that calls do not wait for a busy HTTP worker.
+    /// The runtime of the tasks that send batches (`batch/`). Connections run there, so that calls do not wait for a busy HTTP worker.
     runtime: Handle,
 }
 
@@ -42,7 +42,7 @@ impl Connect for Connector {
 /// The connections to one home. Each has a numbered slot, and carries several pipelined calls.
 pub struct Connections {
     pool: Pool,
-    /// The index of the host that the monitor has verified. Another listed host may be an outdated primary.
+    /// The index of the host that was verified as the home's primary. Another listed host may be an outdated primary.
     host: Arc<AtomicUsize>,
     warnings: Arc<AtomicU64>,
     open: std::sync::Mutex<Vec<Option<Arc<Connection>>>>,

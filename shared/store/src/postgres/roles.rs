@@ -60,8 +60,8 @@ pub(super) fn grants(sql: &str) -> String {
     select(sql, &[Kind::Grant])
 }
 
-/// Relies on the layout of our own files: a top-level statement begins in the first column and ends
-/// with a semicolon at the end of a line, and function bodies are quoted with `$$`.
+/// Relies on the formatting of our own files: a top-level statement begins in the first column and ends with a semicolon at the end of a
+/// line, and function bodies are quoted with `$$`.
 fn select(sql: &str, wanted: &[Kind]) -> String {
     let (mut selected, mut statement, mut in_body) = (String::new(), String::new(), false);
     for line in sql.split_inclusive('\n') {

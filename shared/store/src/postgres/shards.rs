@@ -22,7 +22,8 @@ pub struct ShardState {
 /// A prefix that a home has handed over with `dedup reshard`.
 #[derive(Debug, Clone, serde::Deserialize)]
 pub(crate) struct Handover {
-    /// The home's epoch, a counter that each hand-over raises, before this one. Claims granted in this or an earlier epoch may have moved.
+    /// The home's epoch before this hand-over. The epoch is a counter that each hand-over raises, and is part of every fence. Claims
+    /// granted in this or an earlier epoch may have moved.
     pub epoch: i32,
     /// The homes that have the prefix afterwards.
     pub homes: Vec<String>,

@@ -1,6 +1,6 @@
 //! Stores and reads statistics, on a connection that no request waits for.
 //!
-//! A failure has no effect on the home's availability. Errors are texts for the log.
+//! A failure has no effect on the home's availability. Errors are messages for the log.
 
 use std::time::{Duration, Instant};
 
@@ -74,10 +74,10 @@ impl Homes {
         F: AsyncFnOnce(&Client, &Identity) -> Result<Option<T>, CallError>,
     {
         let home = self.get(home);
-        let known = home.server.verified().filter(|_| home.rejection().is_none()).ok_or("the home is unavailable")?;
+        let server = home.server.verified().filter(|_| home.rejection().is_none()).ok_or("the home is unavailable")?;
         let connection = tokio::time::timeout_at(deadline.into(), home.link.slot(Lane::Bulk).connection()).await;
         let connection = connection.map_err(|_| TIMED_OUT)?.map_err(|error| chain(&error))?;
-        let result = match tokio::time::timeout_at(deadline.into(), call(connection.client(), &known.identity)).await {
+        let result = match tokio::time::timeout_at(deadline.into(), call(connection.client(), &server.identity)).await {
             Ok(Ok(value)) => value.ok_or_else(|| "the database is another home".to_owned()),
             Ok(Err(error)) => Err(chain(&error)),
             Err(_) => Err(TIMED_OUT.to_owned()),

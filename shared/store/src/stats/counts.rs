@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 const HOUR: u32 = 3_600;
 const DAY: u32 = 24 * HOUR;
 
-/// The upper bounds by which duplicates are counted by age: the windows that users commonly choose. A further count has the older ones.
-/// The counts are stored by position, so the bounds never change.
+/// The upper bounds of the histogram of duplicates by age: the windows that users commonly choose. A last bucket has the older ones. The
+/// counts are stored by position, so the bounds never change.
 pub const AGE_BOUNDS_SECONDS: [u32; 16] =
     [1, 10, 60, 300, 900, HOUR, 6 * HOUR, 12 * HOUR, DAY, 2 * DAY, 3 * DAY, 7 * DAY, 14 * DAY, 30 * DAY, 90 * DAY, 365 * DAY];
 
@@ -29,9 +29,9 @@ pub enum Statistic {
 }
 
 impl Statistic {
-    /// The number of counters.
+    /// The number of statistics.
     pub const COUNT: usize = 13;
-    /// The number of result counters, which come first. Each request adds to exactly one.
+    /// The number of statistics that count a request's result. They come first, and each request adds to exactly one.
     pub const RESULTS: usize = 9;
 
     /// Returns the position in [`Counts`]. Positions are stored, so they never change.

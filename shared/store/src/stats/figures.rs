@@ -1,6 +1,7 @@
 //! Reads a home's figures: the current values of its gauges, such as its size and its counts of open (not completed) claims.
 //!
-//! `janitor/mod.rs` explains segments, their states and archives. SQL callers are applications that call dedup's SQL functions directly.
+//! Recent keys are stored in segments (table partitions), of which the open one gets the new keys. Older keys are in compact archives. SQL
+//! callers are applications that call dedup's SQL functions directly.
 
 use deadpool_postgres::Client;
 use tokio_postgres::Row;
@@ -20,7 +21,7 @@ pub struct HomeFigures {
     pub segments: Vec<SegmentFigures>,
     /// How long the open segment has been open, ms.
     pub open_segment_ms: i64,
-    /// How long an open transaction has been blocking a change of segments or archives, or 0.
+    /// How long an open transaction has been blocking a change of the layout (the set of segments and archives), or 0.
     pub layout_wait_ms: i64,
     /// The janitor's tasks whose last run failed.
     pub failing_tasks: Vec<TaskFailure>,
@@ -46,7 +47,7 @@ pub struct SqlVerdicts {
 /// The segments of one state.
 #[derive(Debug, Clone)]
 pub struct SegmentFigures {
-    /// `prepared`, `open`, `sealed`, `frozen` or `cold`.
+    /// `prepared` (empty), `open`, `sealed` (gets no new keys), `frozen` (immutable) or `cold` (archived).
     pub state: String,
     /// How many.
     pub segments: i64,

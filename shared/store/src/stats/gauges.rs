@@ -1,4 +1,5 @@
-//! Reads the gauge values (figures) of the region's homes and Redis in the background, so that a Prometheus scrape never waits for them.
+//! Reads the gauge values (figures) of the region's homes and Redis (`hot`) in the background, so that a Prometheus scrape never waits for
+//! them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -101,12 +102,12 @@ impl Figures {
     /// Also reads a home that is down, because the loss of its standbys may be the cause.
     async fn follow_server(&self, home: &Home) {
         loop {
-            let Some(known) = home.server.verified() else {
+            let Some(server) = home.server.verified() else {
                 sleep(RETRY_PAUSE).await;
                 continue;
             };
-            let call = async |client: &_| call_server_status(client, &known.identity, home.durability).await;
-            match home.link.call(Lane::LockedKeys, home.link.timeout(TIMEOUT, 4), call).await {
+            let call = async |client: &_| call_server_status(client, &server.identity, home.durability).await;
+            match home.link.call(Lane::Auxiliary, home.link.timeout(TIMEOUT, 4), call).await {
                 Ok(Some(status)) => self.readings().servers.insert(home.spec.name.clone(), status),
                 _ => self.readings().servers.remove(&home.spec.name),
             };
@@ -126,9 +127,9 @@ impl Figures {
 
 /// Counts up to `claims` open claims of each topic.
 async fn read_home(home: &Home, claims: i32) -> Option<HomeFigures> {
-    let known = home.server.verified().filter(|_| home.rejection().is_none())?;
-    let call = async |client: &_| call_gauges(client, &known.identity, claims).await;
-    let figures = home.link.call(Lane::LockedKeys, home.link.timeout(TIMEOUT, 4), call).await;
+    let server = home.server.verified().filter(|_| home.rejection().is_none())?;
+    let call = async |client: &_| call_gauges(client, &server.identity, claims).await;
+    let figures = home.link.call(Lane::Auxiliary, home.link.timeout(TIMEOUT, 4), call).await;
     // Warn only about a failed count. If the home fails altogether, `monitor/probe.rs` reports that.
     if let Some(error) = figures.as_ref().err().filter(|_| claims > 0) {
         tracing::warn!(home = %home.spec.name, error = chain(error), "cannot count the open claims, so their gauges are missing");

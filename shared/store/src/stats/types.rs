@@ -29,7 +29,7 @@ pub struct NewCounts {
     pub topic: String,
     /// Home of the keys.
     pub home: String,
-    /// The consumer group, or `None` for the groups beyond the limit.
+    /// The consumer group, or `None` for the sum of the groups beyond the limit on separately counted ones.
     pub group: Option<String>,
     /// How long ago the requests were served.
     pub age_ms: u64,
@@ -108,7 +108,7 @@ pub enum Source<'a> {
     Group(&'a str),
     /// Applications that call the SQL functions. Their groups are not counted.
     SqlCallers,
-    /// The groups beyond the limit, and all that release 0.4.0 or an earlier one has counted.
+    /// The groups beyond the limit on separately counted ones, and all that release 0.4.0 or an earlier one has counted.
     OtherGroups,
 }
 

@@ -1,4 +1,4 @@
-//! Hashing of digests for maps.
+//! A fast hasher for maps whose keys are digests, the cryptographic hashes of deduplication keys.
 
 use std::hash::{BuildHasherDefault, Hasher};
 

@@ -1,4 +1,4 @@
-//! Splits a caller's items into groups, and merges their results.
+//! Splits the items of a batch by a label, such as their home, and puts the results back in order.
 
 /// Groups the positions of items by a label, such as their home, in the order of first appearance.
 pub fn group_positions<L: PartialEq>(labels: impl Iterator<Item = L>) -> Vec<(L, Vec<usize>)> {

@@ -1,11 +1,12 @@
 //! Deliberate bugs, with which the chaos tests prove that they detect violations.
 //!
-//! They exist only in builds with the feature `sabotage`. In all others, [`is`] always returns `false` and the code is optimized out.
+//! They exist only in builds with the feature `sabotage`. In all others, [`injects_bug`] always returns `false` and the code is optimized
+//! out.
 
 /// Returns whether `DEDUP_SABOTAGE` enables the bug with this name.
 #[cfg(feature = "sabotage")]
 #[expect(clippy::disallowed_methods, reason = "this is a test switch, not a setting")]
-pub fn is(name: &str) -> bool {
+pub fn injects_bug(name: &str) -> bool {
     static NAME: std::sync::LazyLock<Option<String>> = std::sync::LazyLock::new(|| std::env::var("DEDUP_SABOTAGE").ok());
     NAME.as_deref() == Some(name)
 }
@@ -13,7 +14,7 @@ pub fn is(name: &str) -> bool {
 /// Returns `false`, because this build has no deliberate bugs.
 #[cfg(not(feature = "sabotage"))]
 #[inline(always)]
-pub const fn is(_: &str) -> bool {
+pub const fn injects_bug(_: &str) -> bool {
     false
 }
 
@@ -21,7 +22,7 @@ pub const fn is(_: &str) -> bool {
 #[cfg(feature = "sabotage")]
 #[expect(clippy::disallowed_methods, reason = "this is a test switch, not a setting")]
 pub fn skew() -> Option<String> {
-    if is("application-clock") { std::env::var("DEDUP_SABOTAGE_SKEW_MS").ok() } else { None }
+    if injects_bug("application-clock") { std::env::var("DEDUP_SABOTAGE_SKEW_MS").ok() } else { None }
 }
 
 /// Returns `None`, because this build has no deliberate bugs.

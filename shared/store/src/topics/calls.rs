@@ -81,8 +81,8 @@ pub async fn call_await_closed(client: &Client, topic: &Topic, closing: Uuid, ms
     Ok((row.get::<_, &str>(0) == "ok").then(|| row.get(1)))
 }
 
-/// Forgets keys by raising the generations, which are part of every digest, to those in `policy`, and reopens the topic. Returns the
-/// position in the forget log, or `None` if the topic had already reopened and nothing changed.
+/// Forgets keys by raising the generations (counters that are hashed into every stored key) to those in `policy`, and reopens the topic.
+/// Returns the position in the forget log, or `None` if the topic had already reopened and nothing changed.
 pub async fn call_raise_generation(
     client: &Client,
     identity: &Identity,

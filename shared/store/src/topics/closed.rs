@@ -1,7 +1,7 @@
 //! Changes that must account for every request in flight: deleting a topic, and removing states from a machine.
 //!
 //! The topic is closed to requests in all homes, each home is checked for remaining records or entities, and only then is the change
-//! applied.
+//! applied. The arbiter, the first home by name, applies it first and so decides whether it happens. `closing` is the id of one attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,9 +21,9 @@ use crate::tools::timeouts::longer_in_tests;
 use crate::tools::watched;
 use crate::topics::types::{DeleteOutcome, PutOutcome, TopicTag, TopicsError};
 
-/// The deciding home, the first by name, accepts the change only for this long after it has closed the topic.
-const DECIDER_CLOSE_TIME: Duration = Duration::from_secs(4);
-/// The other homes stay closed for longer. After that, `repair.rs` reopens them, unless the deciding home has applied the change.
+/// The arbiter accepts the change only for this long after it has closed the topic.
+const ARBITER_CLOSE_TIME: Duration = Duration::from_secs(4);
+/// The other homes stay closed for longer. After that, `repair.rs` reopens them, unless the arbiter has applied the change.
 const OTHERS_CLOSE_TIME: Duration = Duration::from_secs(12);
 
 /// A change that requires a closed topic.
@@ -119,9 +119,9 @@ impl Topics {
     ) -> Result<(TopicRow, Vec<(String, bool)>), TopicsError> {
         let began = Instant::now();
         let topic = &old.policy.topic;
-        let decider = self.decider().ok_or(UNREACHABLE)?;
+        let arbiter = self.arbiter().ok_or(UNREACHABLE)?;
         let closed = join_all(self.homes.iter().map(|home| async move {
-            let ms = if Arc::ptr_eq(home, decider) { DECIDER_CLOSE_TIME } else { OTHERS_CLOSE_TIME };
+            let ms = if Arc::ptr_eq(home, arbiter) { ARBITER_CLOSE_TIME } else { OTHERS_CLOSE_TIME };
             let ms = i32::try_from(ms.as_millis()).unwrap_or(i32::MAX);
             // A failure counts as not applied, because a topic reopens if its change is never decided.
             let closed = home.direct(deadline, async |client, _| call_close_topic(client, topic, closing, true, ms).await).await;
@@ -157,14 +157,14 @@ impl Topics {
                 (*policy, false)
             }
         };
-        // Give up if this took too long. The other homes could otherwise reopen while the deciding home still accepts the change.
-        if began.elapsed() > DECIDER_CLOSE_TIME {
+        // Give up if this took too long. The other homes could otherwise reopen while the arbiter still accepts the change.
+        if began.elapsed() > ARBITER_CLOSE_TIME {
             return Err(BUSY.into());
         }
         let closed = Closing { id: closing, deletes: deleted, has_expired: false };
         let row = TopicRow { stamp: closing, deleted, changed_ms: 0, policy: TopicPolicy { version, ..policy }, closing: Some(closed) };
         let audit = TopicAudit::new(actor, Some(&old.policy), (!deleted).then_some(&row.policy));
-        if !self.arbitrate([decider], &row, None, &audit, deadline).await? {
+        if !self.arbitrate([arbiter], &row, None, &audit, deadline).await? {
             return Err(BUSY.into());
         }
         let homes = applied(self.send_to_all_homes(&row, deadline).await, &row);

@@ -70,7 +70,7 @@ impl SeenGroups {
                     self.0.read().unwrap_or_else(PoisonError::into_inner).pairs.iter().skip(*saved).take(SAVE_PAIRS).cloned().unzip();
                 let save = async |client: &_, _: &_| scalar::<bool>(client, sql, &[&topics, &groups]).await;
                 if !topics.is_empty()
-                    && home.call_on(Lane::LockedKeys, Instant::now() + home.link.timeout(SAVE_TIMEOUT, 4), save).await.is_ok()
+                    && home.call_on(Lane::Auxiliary, Instant::now() + home.link.timeout(SAVE_TIMEOUT, 4), save).await.is_ok()
                 {
                     *saved += topics.len();
                 }

@@ -149,7 +149,7 @@ impl Topics {
     }
 
     /// Returns the home that decides between conflicting changes. It is the first by name, even if it is unreachable.
-    fn decider(&self) -> Option<&Arc<Home>> {
+    fn arbiter(&self) -> Option<&Arc<Home>> {
         self.homes.iter().min_by(|a, b| a.spec.name.cmp(&b.spec.name))
     }
 

@@ -1,4 +1,4 @@
-//! Creates and updates topics. One home decides between concurrent changes, and the winner is sent to all homes.
+//! Creates and updates topics. One home, the arbiter, decides between concurrent changes, and the winner is sent to all homes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -80,13 +80,13 @@ impl Topics {
             if let Some(old) = live.filter(|_| !removed_states.is_empty()) {
                 return self.put_removing_states(old, row.policy, removed_states, &put.actor, deadline).await;
             }
-            let mut deciders: Vec<&Arc<Home>> = self.homes.iter().collect();
-            deciders.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+            let mut arbiters: Vec<&Arc<Home>> = self.homes.iter().collect();
+            arbiters.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
             // Two partitioned regions must not both create a topic that must be new, or pin it to different homes.
             if live.is_none() && (put.if_match.is_some() || spec.policies.pinned_region.is_some()) {
-                deciders.truncate(1);
+                arbiters.truncate(1);
             }
-            if self.arbitrate(deciders, &row, live.filter(|_| put.if_match.is_some()), &audit, deadline).await? {
+            if self.arbitrate(arbiters, &row, live.filter(|_| put.if_match.is_some()), &audit, deadline).await? {
                 let homes = applied(self.send_to_all_homes(&row, deadline).await, &row);
                 return Ok(PutOutcome { tag: tag(&row), policy: row.policy, changes: audit.changes, homes, freed });
             }
@@ -94,18 +94,18 @@ impl Topics {
         Err(Rejection::not_applied(RejectionKind::Overloaded).into())
     }
 
-    /// Proposes `row` to the first reachable home of `deciders`, and returns whether it has won against any concurrent change. If
+    /// Proposes `row` to the first reachable home of `arbiters`, and returns whether it has won against any concurrent change. If
     /// `replaced` is set, `row` wins only if that is still the home's copy.
     pub(super) async fn arbitrate(
         &self,
-        deciders: impl IntoIterator<Item = &Arc<Home>>,
+        arbiters: impl IntoIterator<Item = &Arc<Home>>,
         row: &TopicRow,
         replaced: Option<&TopicRow>,
         audit: &TopicAudit<'_>,
         deadline: Instant,
     ) -> Result<bool, TopicsError> {
         let mut unreachable = Vec::new();
-        for home in deciders {
+        for home in arbiters {
             let propose = async {
                 if let Some(replaced) = replaced {
                     send_copy(home, replaced, None, deadline).await?;
@@ -126,7 +126,7 @@ impl Topics {
 
 /// Builds the next version of a topic.
 fn next_version(old: Option<&TopicRow>, topic: &Topic, spec: &TopicSpec) -> TopicRow {
-    // The home assigns `revision`. The generation is part of every digest, and the random stamp breaks ties between equal versions.
+    // The home assigns `revision`. The generation is hashed into every stored key, and the random stamp breaks ties between equal versions.
     let policy = TopicPolicy {
         // Each home records its own earlier windows.
         shorter_windows: Vec::new(),

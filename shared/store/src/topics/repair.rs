@@ -1,7 +1,7 @@
 //! The background task that sends missed topic changes to homes, and reopens topics after abandoned changes.
 //!
-//! Deleting a topic (`closed.rs`) or forgetting all its keys (`forget.rs`) closes it to requests until the change is applied. The deciding
-//! home, the first by name, applies a deletion before the others do.
+//! Deleting a topic (`closed.rs`) or forgetting all its keys (`forget.rs`) closes it to requests until the change is applied. The arbiter,
+//! the first home by name, applies a deletion before the others do.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,8 +30,8 @@ pub fn start(topics: Topics, stop: CancellationToken) {
 }
 
 impl Topics {
-    /// Reopens the topics whose closing change has timed out. For a deletion, it first checks the deciding home, to make sure that the
-    /// change was not applied there and no longer can be.
+    /// Reopens the topics that were closed for a change that has timed out. For a deletion, it first checks the arbiter, to make sure that
+    /// the change was not applied there and no longer can be.
     async fn reopen(&self) {
         let closed = |home: &Home| -> Vec<(Topic, Closing)> {
             home.topics.all().iter().filter_map(|(name, c)| c.row.closing.filter(|c| c.has_expired).map(|c| (name.clone(), c))).collect()
@@ -45,17 +45,17 @@ impl Topics {
             for (topic, closing) in closed(home) {
                 let reopen_deadline = Instant::now() + Duration::from_secs(2) + self.homes.longest_round_trip() * 2;
                 if closing.deletes
-                    && let Some(decider) = self.decider().filter(|decider| !Arc::ptr_eq(decider, home))
+                    && let Some(arbiter) = self.arbiter().filter(|arbiter| !Arc::ptr_eq(arbiter, home))
                 {
-                    if decider.rejection().is_some() || !decider.topics.refresh(began).await {
+                    if arbiter.rejection().is_some() || !arbiter.topics.refresh(began).await {
                         continue;
                     }
-                    let decider_copy = decider.topics.get(&topic).map(|c| c.row);
-                    if decider_copy.as_ref().is_some_and(|row| row.stamp == closing.id) {
+                    let arbiter_copy = arbiter.topics.get(&topic).map(|c| c.row);
+                    if arbiter_copy.as_ref().is_some_and(|row| row.stamp == closing.id) {
                         continue; // Deleted: `repair` sends the deleted copy to this home.
                     }
-                    if decider_copy.as_ref().is_some_and(|row| row.closing.is_some_and(|c| c.id == closing.id)) {
-                        let opened = decider
+                    if arbiter_copy.as_ref().is_some_and(|row| row.closing.is_some_and(|c| c.id == closing.id)) {
+                        let opened = arbiter
                             .direct(reopen_deadline, async |client, _| call_open_topic(client, &topic, closing.id, true).await)
                             .await;
                         if !opened.unwrap_or(false) {

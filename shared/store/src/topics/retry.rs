@@ -109,7 +109,7 @@ pub(crate) async fn home_topic(homes: &Homes, home: &Home, topic: &Topic) -> Res
     })
 }
 
-/// Whether the topic was deleted and created again, so that other homes may now decide its keys.
+/// Whether the topic was deleted and created again, which raises its generation, so that other homes may now decide its keys.
 fn is_recreated_with_other_routing(old: &TopicPolicy, new: &TopicPolicy) -> bool {
     let is_recreated = new.version > old.version && new.generation > old.generation;
     is_recreated && (new.routing() != old.routing() || new.policies.consistency != old.policies.consistency)

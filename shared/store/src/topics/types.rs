@@ -1,6 +1,7 @@
 //! The request and response types of topic changes.
 //!
-//! A change frees an unfinished claim (see `unfinished.rs`) if it lets that key's work run again. A state machine is a kind of topic.
+//! A change frees an unfinished claim (one in progress, in doubt or out of attempts) if it lets that key's work run again. A state machine
+//! is a kind of topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,7 @@ pub struct TopicSpec {
     pub lease_ms: i64,
     /// Longest lease, ms.
     pub lease_max_ms: i64,
-    /// When the key itself is stored, in addition to its digest.
+    /// When the key itself is stored, in addition to its digest (hash).
     pub keep_key: KeepKey,
     /// Prefix for keys without a known one.
     pub default_region: Option<String>,

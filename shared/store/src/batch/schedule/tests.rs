@@ -36,8 +36,8 @@ impl Waiting for TestItem {
         self.request
     }
 
-    fn class(&self) -> Class {
-        Class { kind: self.kind.into(), large_topic: None }
+    fn call_type(&self) -> CallType {
+        CallType { kind: self.kind.into(), large_topic: None }
     }
 
     fn gives_up(&self, _: Instant) -> bool {
@@ -74,7 +74,7 @@ impl Waiting for TestItem {
 enum Reply {
     Done,
     /// The claim is in progress.
-    Open,
+    InProgress,
     Locked,
     /// The request must be retried.
     Retry,
@@ -96,7 +96,7 @@ enum Step {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let reply = prop_oneof![3 => Just(Reply::Done), 2 => Just(Reply::Open), 2 => Just(Reply::Locked), 1 => Just(Reply::Retry)];
+    let reply = prop_oneof![3 => Just(Reply::Done), 2 => Just(Reply::InProgress), 2 => Just(Reply::Locked), 1 => Just(Reply::Retry)];
     let item = (0..6_u16, 0..3_i64, 0..3_u8, prop_oneof![Just(50_u64), Just(5_000)]);
     vec(
         prop_oneof![
@@ -124,7 +124,7 @@ struct World {
     calls: Vec<Call>,
     submitted: Vec<(Digest, Rc<Caller>)>,
     /// Keys found in progress, and when.
-    open: BTreeMap<Digest, Instant>,
+    in_progress: BTreeMap<Digest, Instant>,
     responded: usize,
     abandoned: usize,
 }
@@ -133,7 +133,7 @@ impl World {
     fn new(lanes: Lanes) -> Self {
         let now = Instant::now();
         let schedule = Schedule::new(now);
-        Self { schedule, lanes, now, calls: Vec::new(), submitted: Vec::new(), open: BTreeMap::new(), responded: 0, abandoned: 0 }
+        Self { schedule, lanes, now, calls: Vec::new(), submitted: Vec::new(), in_progress: BTreeMap::new(), responded: 0, abandoned: 0 }
     }
 
     fn item(&mut self, key: u16, request: i64, kind: u8, timeout_ms: u64) -> TestItem {
@@ -193,10 +193,10 @@ impl World {
         for (entry, reply) in call.entries.into_iter().zip(replies.iter().cycle()) {
             std::iter::once(&entry.leader).chain(&entry.followers).for_each(|item| item.caller.is_in_flight.set(false));
             match reply {
-                Reply::Done | Reply::Open => {
-                    if matches!(reply, Reply::Open) {
-                        unfinished.open.push(entry.leader.digest);
-                        self.open.insert(entry.leader.digest, self.now);
+                Reply::Done | Reply::InProgress => {
+                    if matches!(reply, Reply::InProgress) {
+                        unfinished.in_progress.push(entry.leader.digest);
+                        self.in_progress.insert(entry.leader.digest, self.now);
                     }
                     self.respond(entry.leader);
                     if retry {
@@ -251,7 +251,7 @@ impl World {
             prop_assert!(!leader.caller.is_disconnected.get(), "nothing is sent for a disconnected caller");
             prop_assert!(followers.iter().all(|f| f.digest == leader.digest), "only equal keys share an entry");
             prop_assert!(is_locked_lane || !locked.contains(&leader.digest), "a locked key waits in its own lane");
-            let cooled = self.open.get(&leader.digest).is_none_or(|at| *at + COOLDOWN <= self.now);
+            let cooled = self.in_progress.get(&leader.digest).is_none_or(|at| *at + COOLDOWN <= self.now);
             prop_assert!(cooled, "a key in progress is polled too often");
             for item in std::iter::once(leader).chain(followers) {
                 item.caller.is_locked.set(false);
@@ -279,7 +279,7 @@ impl World {
     /// A request waits only for its own key or a busy home, and a call or timer will wake it.
     fn check_progress(&self) -> TestCaseResult {
         let (in_flight, locked) = (self.in_flight(), self.locked());
-        let is_cooling_down = |digest: &Digest| self.open.get(digest).is_some_and(|at| *at + COOLDOWN > self.now);
+        let is_cooling_down = |digest: &Digest| self.in_progress.get(digest).is_some_and(|at| *at + COOLDOWN > self.now);
         let free = self
             .waiting()
             .filter(|(digest, _)| !in_flight.contains(digest) && !locked.contains(digest) && !is_cooling_down(digest))
@@ -376,7 +376,7 @@ fn new_requests_go_unnoticed_only_during_the_start_of_a_nearby_call() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 600, max_shrink_iters: 100_000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// No digest is in flight twice, each request ends exactly once, a locked or open key delays no other key, and all limits hold.
+    /// No digest is in flight twice, each request ends exactly once, a locked or in-progress key delays no other key, and all limits hold.
     #[test]
     fn each_request_finishes_once_and_waits_only_for_its_own_key(steps in steps(), calls_max in 1..4_usize, is_remote: bool) {
         let mut world = World::new(Lanes { calls_max, is_remote });

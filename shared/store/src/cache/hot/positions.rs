@@ -1,5 +1,5 @@
-//! Stores each home's position: how far its database is known to have advanced. A new instance that finds the database behind it knows that
-//! an older backup was restored.
+//! Stores each home's position in Redis: how far its database is known to have advanced. A new instance that finds the database behind it
+//! knows that an older backup was restored.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(super) async fn sync(inner: &Inner, home: Uuid, update: impl FnOnce(&[u8]) -
     connection.query(redis::cmd("SET").arg(&key).arg(value).arg("PX").arg(TTL_MS)).await
 }
 
-/// Returns the stored value, or an empty one. A forged value would suspend a home, so values have a MAC.
+/// Returns the stored value, or an empty one. A forged value would take a home out of service, so values have a MAC.
 pub(crate) async fn read_position(
     connection: &Connection,
     secret: &Secret,

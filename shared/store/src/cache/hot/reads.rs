@@ -1,4 +1,4 @@
-//! Batches concurrent lookups into `MGET` commands.
+//! Batches concurrent lookups of cached records into Redis `MGET` commands.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ const READS_PER_BATCH: usize = 256;
 /// Maximum concurrent batches. More would not help, because Redis runs commands serially.
 const IN_FLIGHT_MAX: usize = 4;
 
-/// The digests of one lookup, and the channel for its results.
+/// The digests (hashes of keys) of one lookup, and the channel for its results.
 pub(super) type Read = (Vec<Digest>, oneshot::Sender<Vec<Option<Cached>>>);
 
 pub(super) async fn run(inner: Arc<Inner>, mut read_queue: mpsc::Receiver<Read>, stop: CancellationToken) {

@@ -164,7 +164,7 @@ impl HotTier {
         }
     }
 
-    /// Deletes forgotten records. This is only cleanup: the forget log already invalidates them.
+    /// Deletes forgotten records. This is only cleanup: instances also validate each entry against the home's log of forgotten keys.
     pub(crate) async fn forget(&self, digests: Vec<Digest>) {
         let _ = self.inner.writes.send(Write::Forget(digests)).await;
     }

@@ -8,8 +8,9 @@
 //!   and body, each as a length (u32, `u32::MAX` for none) and bytes
 //! - a MAC (16 bytes) over the digest and all preceding bytes
 //!
-//! The home id, incarnation and `as_of` are fields of [`Cached`], and the rest those of [`Record`]. `expires` is the end of the window, and
-//! `ends` the time of completion. `meta` holds the record's state, flags and attempt number in one integer.
+//! The home id, incarnation (which rises with a failover or restore) and `as_of` (a position in the log of forgotten keys) show whether the
+//! entry is still valid; see [`Cached`]. The rest are fields of [`Record`]. `expires` is the end of the window, and `ends` the time of
+//! completion. `meta` holds the record's state, flags and attempt number in one integer.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use crate::cache::cached::Cached;
 
 const VERSION: u8 = 3;
 
-/// Encodes a value for one digest.
+/// Encodes the value for one digest, the hash of a key.
 pub fn encode(digest: &Digest, cached: &Cached, secret: &Secret) -> Vec<u8> {
     let r = &cached.record;
     let mut out = Vec::with_capacity(128 + r.result.as_ref().map_or(0, |x| x.weight()));

@@ -1,4 +1,4 @@
-//! Writes and deletes cached records in the background, in pipelined batches.
+//! Writes and deletes cached records in Redis in the background, in pipelined batches.
 
 use std::sync::Arc;
 use std::time::Duration;

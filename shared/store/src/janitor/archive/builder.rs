@@ -1,4 +1,6 @@
 //! Builds an archive from sorted keys, and verifies it in the same transaction. A stored archive is therefore a verified one.
+//!
+//! An archive is the compact, read-only form of old completed keys. It usually replaces a segment (a partition of the table of keys).
 
 use dedup_core::FilterHead;
 use tokio_postgres::Transaction;
@@ -10,17 +12,17 @@ use super::verify::verify;
 use super::writer::write;
 use crate::janitor::connection::Failpoint;
 use crate::janitor::error::SegmentError;
-use crate::janitor::filter::FilterOrigin;
+use crate::janitor::filter::FilterParams;
 
 /// What must be known about an archive before its keys are read.
 pub struct ArchivePlan {
     /// The archive's id.
     pub archive: i32,
-    /// How many times its keys have been merged.
+    /// How many merges of archives its keys have been through.
     pub level: i32,
     /// The segment (at level 0) or the archives that it replaces. An import has none.
     pub inputs: Vec<i32>,
-    /// An upper bound on the number of keys, which sizes the filter.
+    /// An upper bound on the number of keys, which sizes its Bloom filter.
     pub keys: u64,
     /// The combinations of expiry and flags that its keys have.
     pub classes: Vec<Class>,
@@ -55,14 +57,14 @@ pub struct BuiltArchive {
 
 /// Builds archives for one home.
 pub struct ArchiveBuilder {
-    origin: FilterOrigin,
+    filter_params: FilterParams,
     failpoint: Failpoint,
     is_paced: bool,
 }
 
 impl ArchiveBuilder {
-    pub(in crate::janitor) fn new(origin: FilterOrigin, failpoint: Failpoint) -> Self {
-        Self { origin, failpoint, is_paced: false }
+    pub(in crate::janitor) fn new(filter_params: FilterParams, failpoint: Failpoint) -> Self {
+        Self { filter_params, failpoint, is_paced: false }
     }
 
     /// Makes the builder sleep half of the time, for work that no operator is waiting for.
@@ -78,7 +80,7 @@ impl ArchiveBuilder {
         open_source: impl Fn() -> F,
     ) -> Result<BuiltArchive, SegmentError> {
         let distinct = |source| DistinctKeys::new(source, plan.rounding.now_ms, self.is_paced);
-        let built = write(tx, distinct(open_source().await?), plan, self.origin, self.failpoint).await?;
+        let built = write(tx, distinct(open_source().await?), plan, self.filter_params, self.failpoint).await?;
         verify(tx, distinct(open_source().await?), plan, &built).await?;
         Ok(built)
     }

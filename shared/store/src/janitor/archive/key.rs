@@ -2,17 +2,17 @@
 
 use dedup_core::{Key72, KeyDetails};
 
-/// The limit on distinct [`Class`] values in an archive. A block refers to each by a 16-bit index.
+/// The limit on classes (combinations of expiry and flags) in an archive. A block refers to each by a 16-bit index.
 pub const CLASSES_MAX: usize = 65_536;
 
 /// One key of an archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ArchivedKey {
-    /// Its short digest.
+    /// The first 72 bits of its digest (hash).
     pub key: Key72,
     /// Its expiry and flags.
     pub class: Class,
-    /// Its fingerprint and inbox receipt, if it has them.
+    /// The fingerprint of its payload, and the receipt that identifies the consumer's inbox table, if it has them.
     pub details: KeyDetails,
 }
 

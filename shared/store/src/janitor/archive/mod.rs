@@ -1,5 +1,5 @@
-//! Reads, writes and verifies archives, the compact cold tier. `dedup_core::cold` defines their bytes. Nothing here knows the janitor's
-//! tasks.
+//! Reads, writes and verifies archives: the compact, read-only form of old completed keys. `dedup_core::cold` defines their bytes. Nothing
+//! here depends on the janitor's tasks.
 
 mod builder;
 mod key;

@@ -1,4 +1,6 @@
 //! Reads an archive from start to end, and verifies each block.
+//!
+//! An archive stores the digests (hashes) of old completed keys in sorted blocks, one per row of `dedup.blocks`.
 
 use std::collections::{HashSet, VecDeque};
 

@@ -1,11 +1,13 @@
-//! Rounds the ends of windows, so that the records of an archive fall into few classes (combinations of expiry and flags).
+//! Rounds the expiry times of the records in an archive, the compact store of old completed keys.
+//!
+//! An archive stores each combination of expiry and flags (a class) only once, and can hold a limited number of them.
 
 use dedup_core::FOREVER_MS;
 
 /// The time between `horizon_ms` and `now_ms` is divided into at most this many steps.
 const EXPIRED_STEPS: i64 = 1_024;
 
-/// How one archive rounds. Times are on the home's clock.
+/// How one archive rounds expiry times. Times are on the home's clock.
 #[derive(Debug, Clone, Copy)]
 pub struct Rounding {
     /// Records that expired by then are left out. It lags `now_ms` while another home, which granted keys in this one's place, may still
@@ -13,7 +15,7 @@ pub struct Rounding {
     pub horizon_ms: i64,
     /// Windows that ended by then stay expired.
     pub now_ms: i64,
-    /// Running windows end at a multiple of this.
+    /// Later expiry times are rounded up to a multiple of this.
     pub base_ms: i64,
 }
 
@@ -42,7 +44,7 @@ impl Rounding {
         Self { base_ms: self.base_ms.saturating_mul(4), ..self }
     }
 
-    /// Expired records are kept only to find conflicts. Their step is fine, because a window that is rounded far up shows false overlaps.
+    /// Expired records are kept only to find conflicts. Their step is small, because a window rounded far up causes false ones.
     fn expired_step_ms(self) -> i64 {
         ((self.now_ms - self.horizon_ms) / EXPIRED_STEPS).max(1_000)
     }

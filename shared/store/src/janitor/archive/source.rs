@@ -1,4 +1,4 @@
-//! The input of a new archive: keys in digest order, of which it keeps one per digest.
+//! Supplies the keys for a new archive (the compact store of old keys), sorted by digest (hash) and without duplicates.
 
 use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;

@@ -1,4 +1,6 @@
 //! Reads a new archive back, and compares it with its source.
+//!
+//! An archive stores the digests (hashes) of old completed keys in sorted blocks, with a Bloom filter of them.
 
 use dedup_core::{BlockEntry, FilterHead, FilterPart, Key72};
 use sha2::{Digest as _, Sha256};

@@ -1,4 +1,4 @@
-//! Packs sorted keys into blocks and a Bloom filter, and stores them.
+//! Writes an archive, the compact store of old completed keys: packs sorted keys into blocks and a Bloom filter, and stores them.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -15,7 +15,7 @@ use super::key::{ArchivedKey, Class};
 use super::source::DistinctKeys;
 use crate::janitor::connection::Failpoint;
 use crate::janitor::error::SegmentError;
-use crate::janitor::filter::{CHUNK_BLOCKS, FilterOrigin, FilterWriter};
+use crate::janitor::filter::{CHUNK_BLOCKS, FilterParams, FilterWriter};
 
 /// Blocks that are stored at a time, about 1 MB.
 const PAGE_BLOCKS: usize = 128;
@@ -78,10 +78,10 @@ pub(super) async fn write(
     tx: &Transaction<'_>,
     mut source: DistinctKeys<'_>,
     plan: &ArchivePlan,
-    origin: FilterOrigin,
+    filter_params: FilterParams,
     failpoint: Failpoint,
 ) -> Result<BuiltArchive, SegmentError> {
-    let mut packer = Packer::new(plan, filter_blocks(plan.keys, origin.fpr));
+    let mut packer = Packer::new(plan, filter_blocks(plan.keys, filter_params.fpr));
     let (mut filter, mut blocks) = (FilterWriter::new(Uuid::new_v4(), packer.filter_blocks), 0);
     let mut keys = source.next().await?;
     while !keys.is_empty() {
@@ -109,7 +109,7 @@ pub(super) async fn write(
         filter.write_chunk(tx, &chunk.to_bytes()).await?;
     }
     let keys = keys_by_class.iter().sum::<i64>().unsigned_abs();
-    let built = BuiltArchive { archive: plan.archive, keys, blocks, filter: filter.finish(tx, origin, -plan.archive, keys).await? };
+    let built = BuiltArchive { archive: plan.archive, keys, blocks, filter: filter.finish(tx, filter_params, -plan.archive, keys).await? };
     insert_archive(tx, plan, &built, &keys_by_class).await?;
     Ok(built)
 }

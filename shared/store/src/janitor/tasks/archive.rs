@@ -1,5 +1,7 @@
-//! Replaces a frozen (immutable) segment with an archive of its completed records, or with nothing if they have all expired.
-//! `janitor/mod.rs` defines both terms. In the SQL, `meta` holds a record's state and flags, and `dedup.t_out` decodes a stored time.
+//! Replaces a frozen segment (a partition of keys that can no longer change) with an archive: the sorted, shortened digests (hashes) of its
+//! completed keys. If they have all expired, it only takes the segment out of use.
+//!
+//! In the SQL, `meta` holds a record's state and flags, and `dedup.t_out` decodes a stored time.
 
 use std::fmt;
 
@@ -29,13 +31,13 @@ pub(super) struct Archive;
 #[derive(Clone, Copy)]
 pub(super) struct FrozenSegment {
     id: i32,
-    /// Its rows store times relative to this.
+    /// The base time, from which its rows store their times as offsets.
     origin_ms: i64,
 }
 
 pub(super) struct Archived {
     segment: i32,
-    /// `None` if no record needed one.
+    /// `None` if all records had expired.
     built: Option<BuiltArchive>,
     change: Change,
 }

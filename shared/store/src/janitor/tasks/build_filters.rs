@@ -9,10 +9,10 @@ use uuid::Uuid;
 use super::task::{Outcome, Task};
 use crate::janitor::context::Context;
 use crate::janitor::error::SegmentError;
-use crate::janitor::filter::{CHUNK_BLOCKS, FilterOrigin, FilterWriter};
+use crate::janitor::filter::{CHUNK_BLOCKS, FilterParams, FilterWriter};
 use crate::janitor::pace::Pace;
 
-/// Digests that are read at a time. `leadership.rs` relies on each response being short.
+/// Digests (hashes of keys) that are read at a time. `leadership.rs` relies on each response being short.
 const PAGE_ROWS: i32 = 20_000;
 
 pub(super) struct BuildFilters;
@@ -36,9 +36,9 @@ impl Task for BuildFilters {
     }
 
     async fn perform(&mut self, context: &mut Context, Unfiltered { segment }: Unfiltered) -> Result<Filtered, SegmentError> {
-        let (origin, failpoint, mut pace) = (context.home.filter_origin(), context.home.failpoint, Pace::new());
+        let (filter_params, failpoint, mut pace) = (context.home.filter_params(), context.home.failpoint, Pace::new());
         let tx = context.home.client.transaction().await?;
-        let head = store_filter(&tx, segment, origin, context.settings.filter_build_bytes).await?;
+        let head = store_filter(&tx, segment, filter_params, context.settings.filter_build_bytes).await?;
         let sql = "UPDATE dedup.segments SET filter_id = $2
                     WHERE segment_id = $1 AND state = 'sealed' AND settled AND filter_id IS NULL /* dedup: publish filter */";
         if tx.execute(sql, &[&segment, &head.filter_id]).await? != 1 {
@@ -55,10 +55,15 @@ impl Task for BuildFilters {
 }
 
 /// Reads the segment once for each `memory_bytes` of its filter.
-async fn store_filter(tx: &Transaction<'_>, segment: i32, origin: FilterOrigin, memory_bytes: u64) -> Result<FilterHead, SegmentError> {
+async fn store_filter(
+    tx: &Transaction<'_>,
+    segment: i32,
+    filter_params: FilterParams,
+    memory_bytes: u64,
+) -> Result<FilterHead, SegmentError> {
     let count = format!("SELECT count(*) FROM dedup.claims_s{segment} /* dedup: filter size */");
     let keys = tx.query_one(&count, &[]).await?.try_get::<_, i64>(0)?.unsigned_abs();
-    let blocks = filter_blocks(keys, origin.fpr);
+    let blocks = filter_blocks(keys, filter_params.fpr);
     let blocks_per_pass = u32::try_from(memory_bytes / FILTER_BLOCK_BYTES as u64).unwrap_or(u32::MAX).max(CHUNK_BLOCKS);
     let (mut writer, mut first) = (FilterWriter::new(Uuid::new_v4(), blocks), 0);
     while first < blocks {
@@ -76,7 +81,7 @@ async fn store_filter(tx: &Transaction<'_>, segment: i32, origin: FilterOrigin, 
         }
         first = part.end();
     }
-    writer.finish(tx, origin, segment, keys).await
+    writer.finish(tx, filter_params, segment, keys).await
 }
 
 impl fmt::Display for Unfiltered {

@@ -1,4 +1,5 @@
-//! Deletes the blocks, tombstones (marks of forgotten keys) and row of each archive that has expired, or that a merge has replaced.
+//! Deletes each archive (compact store of old keys) that has expired, or that a merge has replaced: its blocks of keys, its tombstones
+//! (marks of forgotten keys) and its row.
 
 use std::fmt;
 
@@ -11,7 +12,7 @@ use crate::janitor::pace::Pace;
 const DELETE_BLOCKS: &str = "
     DELETE FROM dedup.blocks WHERE archive_id = $1
        AND first IN (SELECT first FROM dedup.blocks WHERE archive_id = $1 ORDER BY first LIMIT 2000) /* dedup: sweep blocks */";
-/// The `place` of an archive is its negated id.
+/// The column `place` says where a tombstone applies. For an archive, it is the negated id.
 const DELETE_TOMBSTONES: &str = "
     DELETE FROM dedup.tombstones WHERE place = -$1::int
        AND digest IN (SELECT digest FROM dedup.tombstones WHERE place = -$1::int LIMIT 2000) /* dedup: sweep tombstones */";

@@ -1,4 +1,4 @@
-//! Deletes the Bloom filters of segments and archives that lookups no longer search.
+//! Deletes the Bloom filters of the segments (partitions of recent keys) and archives (of older keys) that lookups no longer search.
 
 use super::cleanup::{Cleanup, Page};
 use crate::janitor::context::Context;

@@ -1,4 +1,7 @@
-//! Drops the tables of the segments (partitions of the warm tier) that were archived or have expired.
+//! Drops the tables of the segments that were archived (`cold`) or have expired (`dropped`).
+//!
+//! A segment is one partition each of `dedup.claims` and `dedup.results`. New rows go to the open segment. A record's readable group, key,
+//! owner and note, called its text, are in a separate table.
 
 use std::fmt;
 
@@ -10,12 +13,12 @@ use crate::janitor::error::SegmentError;
 
 /// Results that move in one transaction.
 const PAGE_RESULTS: i32 = 500;
-/// Records whose texts (group, key, owner and note) are deleted in one transaction.
+/// Records whose texts are deleted in one transaction.
 const PAGE_TEXTS: i32 = 2_000;
 
-/// A result is stored in the segment that was open at its completion, which can be later than that of its record. A segment's
-/// tables therefore stay while any earlier segment is in use. `parted` means that its tables exist, and `settled` that no transaction can
-/// still read them.
+/// A result is stored in the segment that was open at its completion, which can be later than that of its record. A segment's tables
+/// therefore stay while any earlier segment is in use. The column `parted` means that its tables still exist, and `settled` that no
+/// transaction can still read them.
 const FIND_DUE: &str = "
     SELECT segment_id FROM dedup.segments s
      WHERE state IN ('cold', 'dropped') AND parted AND settled

@@ -1,4 +1,7 @@
-//! Terminates the sessions that have blocked a change of segments or archives for longer than `max_caller_transaction_ms`.
+//! Terminates the sessions whose open transactions have blocked a layout change for longer than `max_caller_transaction_ms`.
+//!
+//! The layout is the set of partitions and archives that hold keys. Such sessions usually belong to applications that call dedup's SQL
+//! functions ("callers").
 
 use tokio_postgres::error::SqlState;
 

@@ -1,4 +1,6 @@
-//! Takes an archive out of use `drop_margin_ms` after its last key has expired.
+//! Takes an archive (a compact store of old keys) out of use `drop_margin_ms` after its last key has expired.
+//!
+//! That changes the layout: the set of partitions and archives that lookups search. `drop_archives.rs` later deletes the data.
 
 use std::fmt;
 
@@ -26,8 +28,8 @@ impl Task for Expire {
     type Outcome = Expired;
 
     async fn find_work(&self, context: &Context) -> Result<Vec<ExpiredArchive>, SegmentError> {
-        // Keys that expired after `horizon_ms` are still needed, to find conflicts with grants that other homes made in this one's place
-        // and have yet to deliver.
+        // Keys that expired after `horizon_ms` are still needed, to detect duplicates among the keys that other homes accepted in this
+        // one's place and have yet to copy here.
         let times = context.times().await?;
         let expired_by_ms = times.horizon_ms.min(times.now_ms.saturating_sub(context.settings.drop_margin_ms));
         let sql = "SELECT archive_id FROM dedup.archives WHERE state = 'live' AND expires_ms <= $1 ORDER BY 1 /* dedup: past archives */";

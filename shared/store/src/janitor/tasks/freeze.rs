@@ -1,5 +1,5 @@
-//! Makes the oldest sealed segment (a partition that gets no new keys) immutable after `archive_after_ms`, the setting `janitor.warm_ms`.
-//! Its unfinished records first move to the open segment, the partition for new keys.
+//! Makes the oldest sealed segment (a partition that gets no new keys) immutable after `archive_after_ms` (the setting `janitor.warm_ms`),
+//! so that it can be archived. Its unfinished records first move to the open segment, the partition for new keys.
 
 use std::fmt;
 

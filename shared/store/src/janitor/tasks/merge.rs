@@ -1,4 +1,4 @@
-//! Merges four archives of one level into one of the next, without their expired and forgotten keys.
+//! Merges four archives (compact stores of old keys) of one level into one of the next, without their expired and forgotten keys.
 //!
 //! A year of daily archives thus needs at most twelve, and each key is rewritten at most four times.
 //!
@@ -19,7 +19,11 @@ use crate::janitor::layout::Change;
 /// Archives that become one.
 const FAN_IN: i32 = 4;
 
-/// Finds the oldest archives of the lowest level that has enough. `$2` is the horizon: records that expired after it must be kept.
+/// Finds the oldest archives of the lowest level that has enough. `$2` is the horizon: records that expired after it must be kept, to
+/// detect conflicts with keys that another home accepted in this one's place.
+///
+/// A segment is the table partition that an archive was built from, and `parted` means that its tables still exist. A tombstone's `place`
+/// is a segment's id or an archive's negated id.
 const FIND_DUE: &str = "
     SELECT (array_agg(archive_id ORDER BY to_ms, archive_id))[1:$1] FROM dedup.archives a
      WHERE state = 'live' AND expires_ms > dedup.now_ms()
@@ -42,7 +46,7 @@ pub(super) enum Work {
     Merge {
         inputs: Vec<i32>,
     },
-    /// Fails until an operator has restored the block, or its archive has expired.
+    /// Reads a damaged block again. It fails until an operator has restored the block, or its archive has expired.
     Recheck {
         archive: i32,
         first: Uuid,

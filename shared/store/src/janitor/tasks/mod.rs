@@ -30,8 +30,8 @@ use self::cleanup::{Budgeted, Cleanup};
 use self::task::Task;
 pub(super) use self::task::{Progress, Report, Runnable};
 
-/// Returns the tasks that change segments, archives and filters. Any order is correct, but in this one a segment can take several steps in
-/// one round.
+/// Returns the tasks that change segments (partitions of recent keys), archives (of older keys) and their Bloom filters. Any order is
+/// correct, but in this one a segment can take several steps in one round.
 pub(super) fn segment_tasks() -> Vec<Box<dyn Runnable>> {
     vec![
         cleanup(reset_times::ResetTimes),

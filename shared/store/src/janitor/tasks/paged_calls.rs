@@ -16,8 +16,8 @@ const fn call(name: &'static str, function: &'static str) -> PagedCall {
     PagedCall { name, function, page_rows: PAGE_ROWS, summary: None }
 }
 
-/// Gives the tombstones (marks of forgotten keys) of a dropped segment to its archive. A merge waits for that, so that forgotten keys do
-/// not return.
+/// Gives the tombstones (marks of forgotten keys) of a dropped segment (table partition) to the archive that replaced it. A merge of
+/// archives waits for that, so that forgotten keys do not return.
 pub(super) const MOVE_TOMBSTONES: PagedCall = call("move_tombstones", "move_tombstones_v1");
 
 /// Erases the results whose `keep_results_ms` has passed. Its pages are small, because results can be large.

@@ -1,4 +1,4 @@
-//! Creates empty segments (partitions of the warm tier) in advance, so that switching to the next one needs no DDL.
+//! Creates empty segments (partitions of the table of keys) in advance, so that switching to the next one needs no DDL.
 
 use std::fmt;
 

@@ -1,4 +1,6 @@
-//! Publishes archives, so that lookups search them, if their builder was killed or blocked before it could.
+//! Publishes archives (compact stores of old keys), so that lookups search them.
+//!
+//! The process that builds an archive normally publishes it. This task takes over if that process was killed or blocked.
 
 use std::fmt;
 

@@ -1,5 +1,8 @@
-//! Rotates the open segment, the partition for new keys: seals it when it is old or large, and opens the next one.
-//! `functions/janitor/rotate.sql` explains the two steps.
+//! Rotates the open segment, the partition for new keys: seals it when it is old or large, and opens the next one. A sealed segment gets no
+//! new keys.
+//!
+//! A rotation takes two steps, because no unique index spans two segments; see `functions/janitor/rotate.sql`. Each step changes the
+//! layout, the set of segments and archives that lookups search.
 
 use std::fmt;
 
@@ -45,7 +48,7 @@ impl Task for Rotate {
         } else if age_ms >= context.home.settings.segment_ms && (pages > 0 || age_ms >= EMPTY_SEGMENT_MS) {
             "age limit reached"
         } else if row.try_get("is_from_future")? {
-            // Rows store times relative to the segment's `origin_ms`, and those far from it are rounded to seconds.
+            // Rows store times as offsets from the segment's base time, `origin_ms`, and those far from it are rounded to seconds.
             "opened while the clock was ahead"
         } else {
             return Ok(Vec::new());

@@ -1,6 +1,7 @@
-//! Settles changes of segments and archives: waits again for the transactions that may still use the earlier state.
+//! Waits for the transactions that may still use an earlier layout: the set of segments (partitions of recent keys) and archives (of older
+//! keys) that lookups search.
 //!
-//! The next step for a segment or archive is due only once its last change is settled.
+//! Once they have ended, a change of the layout is marked as `settled`. Only then is the next step for that segment or archive due.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Splits the Bloom filters of archives that are stored as whole 256 KiB chunks into small pages, which SQL functions can probe.
+//! Rewrites the Bloom filters of archives (compact stores of old keys) that are still stored in rows of 256 KiB (chunks). It splits each
+//! chunk into small pages, which SQL functions can probe.
 
 use dedup_core::{FILTER_BLOCK_BYTES, FilterHead};
 use tokio_postgres::Transaction;
@@ -10,7 +11,7 @@ use crate::janitor::error::SegmentError;
 use crate::janitor::filter::{CHUNK_BLOCKS, FilterWriter};
 use crate::janitor::pace::Pace;
 
-/// A negative `place` is an archive's negated id. Only pages have a checksum.
+/// The column `place` says what a filter covers, and is the negated id for an archive. Only pages have a checksum.
 const FIND_UNSPLIT: &str = "
     SELECT f.filter_id, f.place, f.head FROM dedup.filters_v1() f
      WHERE f.place < 0 AND f.filter_id <> ALL ($1)

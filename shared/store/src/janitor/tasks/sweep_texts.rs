@@ -1,4 +1,5 @@
-//! Removes packed claim texts, the rows that hold the groups, keys and owners of up to 32 new claims; see `functions/claims/texts.sql`.
+//! Deletes the rows of `dedup.packed_texts`. Each holds the groups, keys and owners ("texts") of up to 32 new claims, so that operators can
+//! list them. A claim that is still open gets a row of its own; see `functions/claims/texts.sql`.
 //!
 //! Service instances sweep too, but a home may be used only by applications that call its SQL functions directly.
 

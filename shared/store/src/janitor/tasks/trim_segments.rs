@@ -1,12 +1,14 @@
-//! Deletes the rows that describe segments (partitions of the stored keys) whose tables were dropped (`NOT parted`). The archive that has
-//! replaced a `cold` segment does not need that row. `janitor/mod.rs` explains segments and archives.
+//! Deletes the rows of `dedup.segments` that are no longer needed.
+//!
+//! Each row describes a segment, a partition of the table of keys. Its state is `cold` once an archive has replaced it, which does not need
+//! the row, or `dropped` if its keys expired first. `parted` is false once its tables have been dropped.
 
 use super::cleanup::{Cleanup, Page};
 use crate::janitor::context::Context;
 use crate::janitor::error::SegmentError;
 
-/// Rows from the current segment onwards stay, so that no id is used twice. A row also stays while tombstones (the marks of forgotten keys)
-/// refer to it, because they are found through it.
+/// Rows from the current segment (the one for new keys) onwards stay, so that no id is used twice. A row also stays while tombstones (the
+/// marks of forgotten keys) refer to it in their column `place`, because they are found through it.
 const DELETE: &str = "
     DELETE FROM dedup.segments s
      WHERE state IN ('cold', 'dropped') AND NOT parted AND segment_id < (SELECT current_segment FROM dedup.layout)
