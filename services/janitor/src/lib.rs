@@ -44,6 +44,8 @@ pub enum JanitorError {
 /// The delay before reconnecting to a home.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
+/// Converts the `[janitor]` settings. A segment is a Postgres partition of recent keys, an archive holds compacted older keys, and the
+/// layout is the set of both that lookups search. `filter_*` configures their Bloom filters.
 fn settings(config: &Config) -> JanitorSettings {
     let (has_other_homes, config) = (config.homes.len() > 1, &config.janitor);
     let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
@@ -90,10 +92,10 @@ pub fn logins(config: &Config) -> Result<Vec<HomeLogin>, JanitorError> {
 pub async fn run(config: &Config, on_failpoint: Failpoint) -> Result<(), JanitorError> {
     let shutdown = Shutdown::new();
     let mut tasks = Vec::new();
-    let region = logins(config)?;
-    for login in &region {
+    let region_logins = logins(config)?;
+    for login in &region_logins {
         let janitor = janitor(config, login, on_failpoint);
-        tasks.push(watched::spawn("janitor", run_home(login.clone(), region.clone(), janitor, shutdown.token())));
+        tasks.push(watched::spawn("janitor", run_home(login.clone(), region_logins.clone(), janitor, shutdown.token())));
     }
     tokio::select! {
         result = shutdown.wait_for_signal() => if let Err(error) = result {
@@ -144,12 +146,13 @@ fn janitor(config: &Config, home: &HomeLogin, on_failpoint: Failpoint) -> Janito
 }
 
 /// Runs a home's janitor until `stop`. Closing its connections rolls back whatever it is doing, and the next leader repeats that.
-/// `region` has the logins of all homes in the region.
-async fn run_home(home: HomeLogin, region: Vec<HomeLogin>, janitor: Janitor, stop: CancellationToken) {
+/// `region_logins` has the logins of all homes in the region.
+async fn run_home(home: HomeLogin, region_logins: Vec<HomeLogin>, janitor: Janitor, stop: CancellationToken) {
     let reconnect_forever = async {
         loop {
-            // If any of the region's homes is a copy restored for a rehearsal, leave alone those that still point to production.
-            let error = if let Err(error) = check_same_copy(std::slice::from_ref(&home), &region).await {
+            // A restore rehearsal runs on copies of homes, and its configuration may still name production homes. If any home of the region
+            // is such a copy, do not maintain the production ones.
+            let error = if let Err(error) = check_same_copy(std::slice::from_ref(&home), &region_logins).await {
                 chain(&error)
             } else {
                 let Err(error) = janitor.run().await;

@@ -123,7 +123,7 @@ impl Backend {
         let pairs = request.headers().iter().filter_map(|(name, value)| {
             Some((HeaderName::from_bytes(name.as_str().as_bytes()).ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
         });
-        let mut headers = end_to_end(pairs.collect(), self.caller.as_deref());
+        let mut headers = without_hop_by_hop(pairs.collect(), self.caller.as_deref());
         for name in [CONTENT_LENGTH, EXPECT, FENCE] {
             headers.remove(name);
         }
@@ -150,7 +150,7 @@ fn has_dot_segments(path: &str) -> bool {
 
 /// Removes hop-by-hop headers. `keep` is the header that identifies the caller, which a client must not be able to remove by
 /// listing it in `Connection`.
-fn end_to_end(mut headers: HeaderMap, keep: Option<&str>) -> HeaderMap {
+fn without_hop_by_hop(mut headers: HeaderMap, keep: Option<&str>) -> HeaderMap {
     let named = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok()).flat_map(|value| value.split(','));
     let named = named.map(|name| name.trim().to_ascii_lowercase()).filter(|name| Some(name.as_str()) != keep);
     let named: Vec<String> = named.collect();
@@ -164,7 +164,7 @@ fn end_to_end(mut headers: HeaderMap, keep: Option<&str>) -> HeaderMap {
 async fn exchange(pool: &Pool, request: Request, outcome: Outcome) -> Result<Reply, BackendError> {
     let (head, body) = pool.request(request).await?.into_parts();
     let chunks = body.into_data_stream().map_err(|error| BackendError::Lost(chain(&error))).boxed();
-    Ok(Reply { outcome, status: head.status.as_u16(), headers: end_to_end(head.headers, None), body: Body::Streaming(chunks) })
+    Ok(Reply { outcome, status: head.status.as_u16(), headers: without_hop_by_hop(head.headers, None), body: Body::Streaming(chunks) })
 }
 
 #[cfg(test)]
@@ -185,7 +185,7 @@ mod tests {
     fn hop_by_hop_headers_are_removed() {
         let pairs = [("connection", "close, X-Mine, X-Yours"), ("x-mine", "1"), ("te", "trailers"), ("upgrade", "h2c"), ("x-yours", "2")];
         let headers = pairs.map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
-        let remaining = end_to_end(headers.into_iter().collect(), Some("x-yours"));
+        let remaining = without_hop_by_hop(headers.into_iter().collect(), Some("x-yours"));
         assert_eq!(remaining.keys().map(HeaderName::as_str).collect::<Vec<_>>(), ["x-yours"]);
     }
 }

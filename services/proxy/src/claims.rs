@@ -19,7 +19,7 @@ use crate::batcher::Batcher;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// New claims get 503 while this many outcomes of finished requests still wait to be recorded. No outcome is ever dropped.
 const UNRECORDED_MAX: usize = 2_000;
-/// The limit on concurrent calls of [`Claims::withdraw`]. Beyond it, a claim is not withdrawn and stays open until its lease expires.
+/// The limit on concurrent calls of [`ClaimClient::withdraw`]. Beyond it, a claim is not withdrawn and stays open until its lease expires.
 const WITHDRAWALS_MAX: usize = 2_000;
 /// Timeout of a batched call. After it, each item is sent individually.
 const BATCH_TIMEOUT: Duration = Duration::from_millis(900);
@@ -31,11 +31,13 @@ const BATCHED_BODY_BYTES_MAX: usize = 2_000;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The proxy's client for the dedup service.
-pub struct Claims {
+pub struct ClaimClient {
     client: Client,
     topic: String,
     owner: String,
+    /// See [`ClaimClient::up`].
     up: AtomicBool,
+    /// The number of outcomes that are still being recorded after their request has ended.
     unrecorded: AtomicUsize,
     withdrawals: Semaphore,
     claim_batcher: Batcher<ClaimRequest, Result<Answer, Undecided>>,
@@ -82,7 +84,7 @@ impl Undecided {
     }
 }
 
-impl Claims {
+impl ClaimClient {
     pub fn new(client: Client, topic: String, owner: String) -> Self {
         let (claim_batcher, completion_batcher) = (claim_batcher(&client, &topic), completion_batcher(&client));
         let (unrecorded, withdrawals) = (AtomicUsize::new(0), Semaphore::new(WITHDRAWALS_MAX));
@@ -268,7 +270,7 @@ mod tests {
     #[tokio::test]
     async fn a_full_backlog_stops_new_claims_and_drops_no_outcome() {
         let client = Client::new("http://127.0.0.1:1").expect("a client").with_retries(0);
-        let claims = Claims::new(client, "t".to_owned(), "proxy".to_owned());
+        let claims = ClaimClient::new(client, "t".to_owned(), "proxy".to_owned());
         let (service_is_back, recorded) = (watch::Sender::new(false), AtomicUsize::new(0));
         let record = async || {
             service_is_back.subscribe().wait_for(|is_back| *is_back).await.expect("the sender lives");

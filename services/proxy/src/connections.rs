@@ -8,17 +8,17 @@ use actix_web::dev::Extensions;
 const SPARE_CONNECTIONS: usize = 64;
 
 /// Each open connection holds a clone.
-struct Open;
+struct ConnectionGuard;
 
 /// Counts the open connections of one listener.
 pub struct Connections {
-    open: Arc<Open>,
+    open: Arc<ConnectionGuard>,
     keep_alive_max: usize,
 }
 
 impl Connections {
     pub fn new(limit: usize) -> Self {
-        Self { open: Arc::new(Open), keep_alive_max: limit - SPARE_CONNECTIONS.min(limit / 2) }
+        Self { open: Arc::new(ConnectionGuard), keep_alive_max: limit - SPARE_CONNECTIONS.min(limit / 2) }
     }
 
     /// Counts a connection for as long as its `data` exists.

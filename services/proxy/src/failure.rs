@@ -17,7 +17,7 @@ pub struct TruncatedBodyError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackendError {
-    /// Nothing was sent.
+    /// The connection could not be opened, so nothing was sent.
     #[error("{0}")]
     Unreachable(String),
     /// The connection ended after the request may have been sent.

@@ -1,4 +1,4 @@
-//! Reads the backend's response to a request with an idempotency key.
+//! Reads the backend's response to a request with an idempotency key, and buffers it so that it can be stored for replays.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};

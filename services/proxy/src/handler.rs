@@ -35,7 +35,7 @@ async fn dispatch(request: &HttpRequest, payload: Payload, proxy: &Data<Proxy>, 
     let (rules, source) = (&settings.rules, &settings.key_source);
     let target = backend.path_of(request.uri().path_and_query().map_or("/", |target| target.as_str()));
     let head = RequestHead::new(request.method().as_str(), &target, headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes())));
-    // `Once` carries the key to deduplicate under. `None` means that the key is in the body.
+    // `Admission::Once` means that the request is deduplicated. `None` means that the key is in the body, which must be read first.
     match source.admit_head(rules, &head) {
         Some(Admission::Pass) => return pool.pass(backend.streaming_request(request, payload)?).await,
         Some(Admission::Refuse(rejection)) => return Err(rejection),
@@ -59,7 +59,7 @@ async fn dispatch(request: &HttpRequest, payload: Payload, proxy: &Data<Proxy>, 
     // Run on the shared runtime, so that the work continues if the client disconnects or this HTTP worker stops.
     let (client, response) = Responder::new(vec![slot, body_permit]);
     let task_proxy = Data::clone(proxy);
-    let work = proxy.tasks.track_future(async move { task_proxy.once(pending, client).await });
+    let work = proxy.tasks.track_future(async move { task_proxy.process_once(pending, client).await });
     {
         let _entered = proxy.runtime.enter();
         watched::spawn_call("request", work);

@@ -1,4 +1,4 @@
-//! The proxy's metrics.
+//! The proxy's metrics: requests by outcome, the backend's processing time, and gauges of the current load.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -19,7 +19,7 @@ pub struct Instruments {
 }
 
 /// The current values of the gauges.
-pub struct Load {
+pub struct GaugeValues {
     pub service_up: bool,
     pub in_flight: usize,
     pub in_flight_max: usize,
@@ -49,8 +49,8 @@ impl Instruments {
     }
 
     /// Registers the gauges, which read `state` for as long as it exists.
-    pub fn watch<S: Send + Sync + 'static>(&self, meter: &Meter, state: &Arc<S>, load: fn(&S) -> Load) {
-        let gauge = |name: &'static str, description: &'static str, read: fn(Load) -> usize| {
+    pub fn watch<S: Send + Sync + 'static>(&self, meter: &Meter, state: &Arc<S>, load: fn(&S) -> GaugeValues) {
+        let gauge = |name: &'static str, description: &'static str, read: fn(GaugeValues) -> usize| {
             let (state, region) = (Arc::downgrade(state), [self.region.clone()]);
             let gauge = meter.u64_observable_gauge(name).with_description(description);
             gauge
@@ -71,7 +71,7 @@ impl Instruments {
     }
 
     /// Starts timing a backend request.
-    pub fn backend(&self) -> Timer<'_> {
+    pub fn start_backend_timer(&self) -> Timer<'_> {
         Timer { began: Instant::now(), instruments: self }
     }
 }

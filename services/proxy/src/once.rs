@@ -18,8 +18,9 @@ use crate::state::Proxy;
 /// How long a response is held back while its outcome is being recorded.
 const RECORD_WAIT: Duration = Duration::from_secs(5);
 
-/// A request with a key.
+/// A request with an idempotency key that has not been claimed yet.
 pub struct PendingRequest {
+    /// The request's key and hash, from which its claim is built.
     pub keyed: KeyedRequest,
     /// The request for the backend, including its body.
     pub request: Request,
@@ -27,15 +28,17 @@ pub struct PendingRequest {
 
 impl Proxy {
     /// Claims the key, and then forwards the request, replays a stored response or returns an error.
-    pub async fn once(&self, pending: PendingRequest, mut client: Responder) {
+    pub async fn process_once(&self, pending: PendingRequest, mut client: Responder) {
         // An older version of the proxy may have stored this request under another key.
         match pending.keyed.earlier_reply(&self.claims.short_deadline_client(), &self.settings.rules.topic).await {
             Ok(None) => {}
             Ok(Some(reply)) => return client.finish(reply.into()),
-            Err(error) => return client.finish(self.without_verdict(pending, &Undecided::from(&error), self.may_pass()).await.0),
+            Err(error) => {
+                return client.finish(self.without_verdict(pending, &Undecided::from(&error), self.may_forward_unclaimed()).await.0);
+            }
         }
         let mut claim = self.claims.prepare(pending.keyed.claim().clone());
-        let mut may_pass = self.may_pass();
+        let mut may_forward_unclaimed = self.may_forward_unclaimed();
         let requested_at = Instant::now();
         let mut decision = self.claims.claim(&claim).await;
         // The key may be stored with the fingerprint (request hash) that version 0.1.0-beta computes, so try that one too.
@@ -43,7 +46,7 @@ impl Proxy {
             && let Some(legacy) = pending.keyed.legacy_claim()
         {
             // The key is known to be used, so the request must not be forwarded without a claim if the service fails now.
-            may_pass = false;
+            may_forward_unclaimed = false;
             claim = self.claims.prepare(legacy);
             decision = self.claims.claim(&claim).await;
         }
@@ -56,7 +59,7 @@ impl Proxy {
                 client.finish(pending.keyed.reply(&rejection).into());
             }
             Err(undecided) => {
-                let (reply, kind) = self.without_verdict(pending, &undecided, may_pass).await;
+                let (reply, kind) = self.without_verdict(pending, &undecided, may_forward_unclaimed).await;
                 client.finish(reply);
                 drop(client);
                 if undecided.may_be_granted {
@@ -67,21 +70,21 @@ impl Proxy {
     }
 
     /// Forwards or rejects a request that got no verdict. Also returns how to release a claim that may have been granted.
-    async fn without_verdict(&self, pending: PendingRequest, undecided: &Undecided, may_pass: bool) -> (Reply, ReleaseKind) {
-        if may_pass && undecided.is_outage() {
-            (self.pass_unclaimed(pending.request).await, ReleaseKind::Failed)
+    async fn without_verdict(&self, pending: PendingRequest, undecided: &Undecided, may_forward_unclaimed: bool) -> (Reply, ReleaseKind) {
+        if may_forward_unclaimed && undecided.is_outage() {
+            (self.forward_unclaimed(pending.request).await, ReleaseKind::Failed)
         } else {
             (pending.keyed.reword(undecided.reply.clone()).into(), ReleaseKind::NotStarted)
         }
     }
 
     /// Whether a request may be forwarded without a claim while the service gives no verdict.
-    fn may_pass(&self) -> bool {
+    fn may_forward_unclaimed(&self) -> bool {
         self.settings.outage_policy == OutagePolicy::Pass
     }
 
-    /// Forwards a request whose claim got `first`, renews the lease meanwhile, and records the outcome. `requested_at` is when the
-    /// claim was sent: if half of the lease may have passed since, it is extended before the request is forwarded.
+    /// Forwards a request whose claim got `first` (a grant), renews the lease meanwhile, and records the outcome. `requested_at` is when
+    /// the claim was sent: if half of the lease may have passed since, it is extended before the request is forwarded.
     async fn forward_granted(&self, pending: PendingRequest, grant: &Grant, requested_at: Instant, mut client: Responder) {
         let renewal = match self.settings.service.confirm_and_renew(grant, requested_at, None).await {
             Ok(renewal) => renewal,
@@ -94,9 +97,9 @@ impl Proxy {
                     .await;
             }
         };
-        // A topic in observe mode grants every claim, even of a duplicate.
+        // A topic in observe mode only reports duplicates, and returns `first` even for them.
         client.enforced = grant.answer.enforced != Some(false);
-        let timer = self.metrics.backend();
+        let timer = self.metrics.start_backend_timer();
         // A forwarded request cannot be recalled, so its response counts even if the lease is lost.
         let response = self.fetch(pending.request, grant.fence(), &mut client).await;
         drop((renewal, timer));
@@ -143,7 +146,7 @@ impl Proxy {
         }
     }
 
-    async fn pass_unclaimed(&self, request: Request) -> Reply {
+    async fn forward_unclaimed(&self, request: Request) -> Reply {
         match self.fetch_unclaimed(request).await {
             Ok(reply) => reply.unenforced().with_outcome(Outcome::Passed),
             Err(error) => idempotency::Reply::from(error).into(),

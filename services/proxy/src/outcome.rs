@@ -29,9 +29,9 @@ const fn reason(code: &'static str, status: u16, title: &'static str) -> Reason 
 
 pub const BAD_TARGET: Reason = reason("bad-target", 400, "The request path cannot be forwarded");
 pub const SLOW_BODY: Reason = reason("slow-body", 408, "Timed out reading the request body");
-/// Nothing was sent.
+/// Nothing was sent to the backend.
 pub const BACKEND_UNREACHABLE: Reason = reason("backend-unreachable", 502, "The backend cannot be reached");
-/// The request may have been sent.
+/// The request may have reached the backend.
 pub const BACKEND_LOST: Reason = reason("backend-lost", 502, "The connection to the backend was lost");
 pub const BACKEND_SILENT: Reason = reason("backend-silent", 504, "The backend did not respond in time");
 pub const OVERLOADED: Reason = reason("overloaded", 503, "Too many requests are in progress");

@@ -9,7 +9,7 @@ use crate::outcome::Outcome;
 use crate::reply::{Body, Reply};
 
 /// How many chunks of server-sent events are buffered while the client is not reading.
-const CHUNKS: usize = 4;
+const BUFFERED_CHUNKS_MAX: usize = 4;
 
 /// The client of one request. Sending to a client that has left, or that already has a response, does nothing.
 pub struct Responder {
@@ -48,7 +48,7 @@ impl Responder {
 
     /// Sends the status and headers of `head` now. The body follows through [`Responder::forward`].
     pub fn start_stream(&mut self, head: &Reply) {
-        let (chunks, mut received) = mpsc::channel(CHUNKS);
+        let (chunks, mut received) = mpsc::channel(BUFFERED_CHUNKS_MAX);
         let (end, ended) = oneshot::channel();
         let broken = |_| Err(BackendError::Lost("the event stream was interrupted".to_owned()));
         let ending = stream::once(ended).filter_map(move |ended| std::future::ready(ended.err().map(broken)));

@@ -25,7 +25,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::backend::Backend;
 use crate::caller::Caller;
-use crate::claims::Claims;
+use crate::claims::ClaimClient;
 use crate::connections::Connections;
 use crate::handler::handle;
 use crate::metrics::Instruments;
@@ -101,7 +101,7 @@ async fn run(mut settings: Settings) -> Result<i32, ServeError> {
     let metrics = Metrics::new(identity, &TelemetryConfig::from_environment(&Environment::of_process()), SERIES_MAX_DEFAULT)?;
     let meter = metrics.meter("dedup-proxy");
     let proxy = Arc::new(Proxy {
-        claims: Claims::new(settings.service.clone(), settings.rules.topic.clone(), settings.instance.clone()),
+        claims: ClaimClient::new(settings.service.clone(), settings.rules.topic.clone(), settings.instance.clone()),
         backend: Backend::new(&settings).map_err(ServeError::Upstream)?,
         metrics: Instruments::new(&meter, &region, settings.key_source.is_webhook()),
         in_flight_slots: Arc::new(Semaphore::new(settings.in_flight)),

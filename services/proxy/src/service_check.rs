@@ -13,7 +13,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// How long the token may be rejected before `/readyz` fails. It leaves time to replace a token file.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Keeps `Proxy::token_rejected` and `Claims::up` up to date. Never returns.
+/// Keeps `Proxy::token_rejected` and `ClaimClient::up` up to date. Never returns.
 pub async fn run(proxy: &Proxy) {
     let client = proxy.settings.service.clone().with_retries(0);
     let mut rejected_since = None;
@@ -39,7 +39,7 @@ pub async fn run(proxy: &Proxy) {
     }
 }
 
-/// Whether the keys' home database is reachable. Fetching the topic does not show that, because the service returns it from memory.
+/// Whether the keys' home database is reachable. Fetching the topic does not show that, because the service caches topics in memory.
 async fn can_read_a_key(proxy: &Proxy, client: &Client) -> bool {
     let rules = &proxy.settings.rules;
     let key = rules.region.as_ref().map_or_else(|| "any".to_owned(), |region| format!("{region}:any"));

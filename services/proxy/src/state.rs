@@ -9,14 +9,14 @@ use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
 use crate::backend::Backend;
-use crate::claims::Claims;
-use crate::metrics::{Instruments, Load};
+use crate::claims::ClaimClient;
+use crate::metrics::{GaugeValues, Instruments};
 use crate::settings::Settings;
 
 /// The state of a running proxy.
 pub struct Proxy {
     pub settings: Settings,
-    pub claims: Claims,
+    pub claims: ClaimClient,
     pub backend: Backend,
     pub metrics: Instruments,
     /// One permit for each request with an idempotency key that is in progress.
@@ -27,16 +27,17 @@ pub struct Proxy {
     pub body_budget: Arc<Semaphore>,
     /// The tasks of requests with a key, including those whose clients have disconnected.
     pub tasks: TaskTracker,
-    /// The runtime for those tasks.
+    /// The runtime for `tasks`, which outlives the HTTP workers.
     pub runtime: Handle,
+    /// Whether the graceful shutdown has begun.
     pub drain: Drain,
     /// Set while the service keeps returning 401, so that `/readyz` fails.
     pub token_rejected: AtomicBool,
 }
 
 impl Proxy {
-    pub fn load(&self) -> Load {
+    pub fn load(&self) -> GaugeValues {
         let in_flight_max = self.settings.in_flight;
-        Load { service_up: self.claims.up(), in_flight: in_flight_max - self.in_flight_slots.available_permits(), in_flight_max }
+        GaugeValues { service_up: self.claims.up(), in_flight: in_flight_max - self.in_flight_slots.available_permits(), in_flight_max }
     }
 }

@@ -1,10 +1,10 @@
 //! The REST service of one region.
 //!
-//! `server` starts the listeners and routes requests to `api` and `console`. Both use the shared state in `service`, which is
-//! built from `auth`, `dispatch`, `http`, `stats` and `telemetry`. `wire` defines the JSON.
+//! `server` starts the listeners and routes requests to `api` and `console`. Both use the shared state in `service`, which is built from
+//! `auth`, `dispatch` (claims that wait), `http`, `stats` and `telemetry`. `wire` defines the JSON.
 //!
-//! Architecture invariant: HTTP statuses and JSON shapes are defined only here. This crate contains no SQL, no Redis commands and
-//! no code that decides a verdict.
+//! Architecture invariant: HTTP statuses and JSON shapes are defined only here. This crate contains no SQL, no Redis commands and no code
+//! that decides a verdict.
 
 mod api;
 mod auth;

@@ -12,10 +12,10 @@ use dedup_runtime::metrics::Metrics;
 use dedup_store::{Rejection, RejectionKind, Store};
 use tokio::sync::SetOnce;
 
-use crate::auth::quota::Kind;
+use crate::auth::quota::QuotaKind;
 use crate::auth::{self, Caller, Identified};
-use crate::dispatch::waiting::Waiting;
-use crate::http::backpressure::Unsent;
+use crate::dispatch::waiting::WaitingClaims;
+use crate::http::backpressure::UnsentResponses;
 use crate::http::body;
 use crate::http::concurrency_limit::ConcurrencyLimit;
 use crate::http::connections::Connections;
@@ -23,7 +23,7 @@ use crate::http::problem::{Code, Problem};
 use crate::http::query::parameter;
 use crate::live_config::LiveConfig;
 use crate::stats::recorder::Recorder;
-use crate::telemetry::metrics::{Decisions, Edge, OTHER_TOPICS};
+use crate::telemetry::metrics::{DecisionMetrics, EdgeMetrics, OTHER_TOPICS};
 use crate::telemetry::scrapes::Scrapes;
 
 /// The lifecycle phase of the process, as `/readyz` reports it.
@@ -41,18 +41,18 @@ pub enum Phase {
 pub struct Service {
     pub region: String,
     pub instance: String,
-    /// The default `pinned_region` of new topics that name no region.
+    /// The default `pinned_region` (the region that stores all of a topic's keys) for new topics that name no region.
     pub pin_new_topics: Option<String>,
     pub store: Store,
-    pub live: ArcSwap<LiveConfig>,
+    pub live_config: ArcSwap<LiveConfig>,
     /// The time that a request may take (`request_deadline_ms`).
     pub deadline: Duration,
     /// The metrics of verdicts.
-    pub decisions: Arc<Decisions>,
+    pub decision_metrics: Arc<DecisionMetrics>,
     /// Stores this instance's statistics in the region's home.
     pub recorder: Recorder,
     /// The metrics of denied requests and configuration reloads.
-    pub edge: Edge,
+    pub edge_metrics: EdgeMetrics,
     pub metrics: Metrics,
     /// Whether `/metrics` is enabled.
     pub metrics_on: bool,
@@ -61,15 +61,16 @@ pub struct Service {
     /// `None` if tracing is disabled.
     pub traces: Option<Traces>,
     /// The claims that wait for a key in progress (`wait_ms`).
-    pub waiting: Arc<Waiting>,
+    pub waiting: Arc<WaitingClaims>,
+    /// Shares one collection of the metrics among concurrent scrapes.
     pub scrapes: Scrapes,
     /// Limits the memory of large responses that clients have not read yet.
-    pub unsent: Arc<Unsent>,
+    pub unsent: Arc<UnsentResponses>,
     pub connections: Arc<Connections>,
     /// Limits concurrent list requests.
-    pub lists: ConcurrencyLimit,
+    pub list_limit: ConcurrencyLimit,
     /// Limits concurrent lookups of single records.
-    pub lookups: ConcurrencyLimit,
+    pub lookup_limit: ConcurrencyLimit,
     /// When the process began to serve.
     pub started: Instant,
     /// Set once a connection to every home has been attempted.
@@ -78,23 +79,23 @@ pub struct Service {
 }
 
 /// The arguments of [`Service::new`]. Each becomes the field of [`Service`] with the same name.
-pub struct Parts {
+pub struct ServiceParts {
     pub region: String,
     pub instance: String,
     pub pin_new_topics: Option<String>,
     pub store: Store,
-    pub live: ArcSwap<LiveConfig>,
+    pub live_config: ArcSwap<LiveConfig>,
     pub deadline: Duration,
-    pub decisions: Arc<Decisions>,
+    pub decision_metrics: Arc<DecisionMetrics>,
     pub recorder: Recorder,
-    pub edge: Edge,
+    pub edge_metrics: EdgeMetrics,
     pub metrics: Metrics,
     pub metrics_on: bool,
     pub metrics_open: bool,
     pub traces: Option<Traces>,
-    pub unsent: Arc<Unsent>,
+    pub unsent: Arc<UnsentResponses>,
     pub connections: Arc<Connections>,
-    pub waiting: Arc<Waiting>,
+    pub waiting: Arc<WaitingClaims>,
 }
 
 /// The maximum numbers of running and of queued list requests. Lists share one connection to each home.
@@ -103,17 +104,17 @@ const LIST_LIMITS: (usize, usize) = (4, 64);
 const LOOKUP_LIMITS: (usize, usize) = (32, 256);
 
 impl Service {
-    pub fn new(parts: Parts) -> Self {
-        let Parts {
+    pub fn new(parts: ServiceParts) -> Self {
+        let ServiceParts {
             region,
             instance,
             pin_new_topics,
             store,
-            live,
+            live_config,
             deadline,
-            decisions,
+            decision_metrics,
             recorder,
-            edge,
+            edge_metrics,
             metrics,
             metrics_on,
             metrics_open,
@@ -127,11 +128,11 @@ impl Service {
             instance,
             pin_new_topics,
             store,
-            live,
+            live_config,
             deadline,
-            decisions,
+            decision_metrics,
             recorder,
-            edge,
+            edge_metrics,
             metrics,
             metrics_on,
             metrics_open,
@@ -140,8 +141,8 @@ impl Service {
             scrapes: Scrapes::default(),
             unsent,
             connections,
-            lists: ConcurrencyLimit::new(LIST_LIMITS.0, LIST_LIMITS.1),
-            lookups: ConcurrencyLimit::new(LOOKUP_LIMITS.0, LOOKUP_LIMITS.1),
+            list_limit: ConcurrencyLimit::new(LIST_LIMITS.0, LIST_LIMITS.1),
+            lookup_limit: ConcurrencyLimit::new(LOOKUP_LIMITS.0, LOOKUP_LIMITS.1),
             started: Instant::now(),
             has_started: SetOnce::new(),
             drain: Drain::default(),
@@ -163,18 +164,18 @@ impl Service {
 
     /// Returns the current limits on requests.
     pub fn limits(&self) -> Limits {
-        self.live.load().limits
+        self.live_config.load().limits
     }
 
     /// Authenticates the caller and applies its request quota.
     pub async fn caller(&self, request: &HttpRequest) -> Result<Caller, Problem> {
         let caller = self.authenticate(request).await?;
-        let kind = if request.path().starts_with("/v1/claims/") { Kind::Finish } else { Kind::Decide };
+        let kind = if request.path().starts_with("/v1/claims/") { QuotaKind::Finish } else { QuotaKind::Decide };
         admit(request, caller, kind)
     }
 
     /// Returns the topics that a list may show: the requested one, or all that the caller may use, sorted. `None` means all topics.
-    pub fn scope(&self, caller: &Caller, requested: Option<&str>) -> Result<Option<Vec<String>>, Problem> {
+    pub fn visible_topics(&self, caller: &Caller, requested: Option<&str>) -> Result<Option<Vec<String>>, Problem> {
         if let Some(name) = requested {
             let topic = Topic::from_stored(name).map_err(|e| parameter("topic", e))?;
             caller.needs_topic(&topic)?;
@@ -186,14 +187,14 @@ impl Service {
 
     /// Authenticates the caller, without applying its quota.
     pub async fn authenticate(&self, request: &HttpRequest) -> Result<Caller, Problem> {
-        let live = self.live.load();
-        let (token, digest) = match live.callers.identify(request)? {
+        let live_config = self.live_config.load();
+        let (token, digest) = match live_config.callers.identify(request)? {
             Identified::Known(caller) => return Ok(caller),
             Identified::UnknownToken { token, digest } => (token, digest),
         };
-        let issuer = live.issuer.clone().ok_or_else(auth::unauthenticated)?;
+        let issuer = live_config.issuer.clone().ok_or_else(auth::unauthenticated)?;
         // The `ArcSwap` guard must not be held while waiting for the token issuer.
-        drop(live);
+        drop(live_config);
         issuer.identify(token, digest).await
     }
 
@@ -223,7 +224,7 @@ impl Service {
         self.policy(caller, parse_topic(name)?).await
     }
 
-    /// Like [`Service::topic`], and also accepts `machine/<name>`, as claim lists show it.
+    /// Like [`Service::topic`], and also accepts `machine/<name>`, the topic as which a state machine is stored.
     pub async fn topic_or_machine(&self, caller: &Caller, name: &str) -> Result<Arc<TopicPolicy>, Problem> {
         match name.strip_prefix("machine/") {
             Some(machine) => self.policy(caller, Topic::of_machine(machine).map_err(|e| Problem::field("/topic", e))?).await,
@@ -250,10 +251,10 @@ impl Service {
         body::check_count(items, &self.limits())
     }
 
-    /// Counts an item that could not be decided. Only checks and claims have a `group`.
+    /// Counts an item that got no verdict. Only checks and claims have a `group`.
     pub fn count_undecided(&self, topic: &Topic, home: HomeId, group: Option<&Group<'_>>, op: Op, code: Code) {
         let known = self.store.topics().known(topic).is_some();
-        self.decisions.count_undecided(topic, known, home, group, op, code);
+        self.decision_metrics.count_undecided(topic, known, home, group, op, code);
     }
 
     /// Converts the store's error into the problem that this caller may see.
@@ -276,7 +277,7 @@ impl Service {
 }
 
 /// Applies an authenticated caller's request quota. Also attaches the caller to the request, so that the log of a denial can name it.
-pub fn admit(request: &HttpRequest, caller: Caller, kind: Kind) -> Result<Caller, Problem> {
+pub fn admit(request: &HttpRequest, caller: Caller, kind: QuotaKind) -> Result<Caller, Problem> {
     request.extensions_mut().insert(caller.clone());
     caller.charge_request(kind)?;
     Ok(caller)

@@ -1,4 +1,5 @@
 //! Lists the audit log of operator actions, merged from all homes.
+//! An entry does not store its key. It identifies the key's record (its stored state) by a digest (hash) of the topic, group and key.
 
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
@@ -43,13 +44,13 @@ pub async fn list_actions(
     params: &Params,
     limit: usize,
 ) -> Result<AuditResponse, Problem> {
-    let topics = service.scope(caller, params.get("topic"))?;
+    let topics = service.visible_topics(caller, params.get("topic"))?;
     let records = parse_record(params)?.map(|record| vec![record]);
     let cursor = Cursor::parse(params.get("cursor"), service.store.table())?;
     entries(service, request, topics.as_deref(), records.as_deref(), cursor, limit).await
 }
 
-/// Returns the parameter `record`: the id of a record, which is its key's digest.
+/// Parses the query parameter `record`, the digest that identifies a record.
 pub fn parse_record(params: &Params) -> Result<Option<Digest>, Problem> {
     let parse = |text| Uuid::try_parse(text).map(Digest).map_err(|_| parameter("record", "must be the id of a record"));
     params.get("record").map(parse).transpose()
@@ -70,7 +71,7 @@ async fn entries(
     limit: usize,
 ) -> Result<AuditResponse, Problem> {
     let deadline = service.deadline_of(request)?;
-    let _permit = service.lists.acquire(request, deadline).await?;
+    let _permit = service.list_limit.acquire(request, deadline).await?;
     let fetch = async |home, before, max_entries| service.store.admin().audit(home, topics, records, before, max_entries, deadline).await;
     let found = newest_page(service.store.table(), cursor, limit, fetch).await?;
     let entries = found.entries.into_iter().map(|(home, entry)| OperatorAction::new(home, entry)).collect();

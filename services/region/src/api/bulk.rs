@@ -10,7 +10,7 @@ use dedup_store::{ForgetAll, JobSpec, JobStarted, JobView, RegionProgress};
 use uuid::Uuid;
 
 use super::topic_call::{TopicCall, read_call};
-use super::topics::{applied, topics_problem};
+use super::topics::{status_by_home, topics_problem};
 use super::{json, ok};
 use crate::http::problem::{Code, Problem};
 use crate::service::Service;
@@ -19,14 +19,14 @@ use crate::wire::{
     ForgetAllRequest, ForgetAllResponse, ForgetJobRequest, ForgetJobResponse, JobProgress, JobResponse, UnfinishedCounts, time_text,
 };
 
-/// Returns two fields of the response to a forget: `regions`, whether each region's connected instances have applied it, and `unheard`,
-/// the instances that are out of contact and may still return `duplicate` from their caches.
+/// Builds the response fields that report the invalidation of caches. `regions` says whether each region's connected instances have applied
+/// the forget. `unheard` lists the instances that are out of contact and may still return `duplicate` from their caches.
 pub fn invalidation_status(regions: Vec<RegionProgress>) -> (BTreeMap<String, &'static str>, BTreeMap<String, Vec<String>>) {
     let (mut states, mut unheard) = (BTreeMap::new(), BTreeMap::new());
-    for spread in regions {
-        states.insert(spread.region.clone(), if spread.done { "done" } else { "pending" });
-        if !spread.unheard.is_empty() {
-            unheard.insert(spread.region, spread.unheard);
+    for progress in regions {
+        states.insert(progress.region.clone(), if progress.done { "done" } else { "pending" });
+        if !progress.unheard.is_empty() {
+            unheard.insert(progress.region, progress.unheard);
         }
     }
     (states, unheard)
@@ -66,11 +66,11 @@ pub async fn forget_all(
     };
     let outcome = service.store.admin().forget_all(&forget, deadline).await.map_err(|e| topics_problem(&e))?;
     let (regions, unheard) = invalidation_status(outcome.regions);
-    let homes = applied(outcome.homes);
-    let all = homes.values().all(|state| *state == "applied");
+    let homes = status_by_home(outcome.homes);
+    let all_applied = homes.values().all(|state| *state == "applied");
     let body =
         ForgetAllResponse { generation: outcome.generation, homes, regions, unheard, unfinished: UnfinishedCounts::of(outcome.freed) };
-    Ok(json(if all { HttpResponse::Ok() } else { HttpResponse::Accepted() }, &body))
+    Ok(json(if all_applied { HttpResponse::Ok() } else { HttpResponse::Accepted() }, &body))
 }
 
 /// Start a job that forgets keys by time range
@@ -116,12 +116,12 @@ pub async fn start_job(
     }
     let job = JobSpec { id, topic: policy.topic.clone(), group, from_ms, to_ms, dry_run: input.dry_run };
     // Look for a different job with this id first, so that no home starts a job that another home rejects.
-    let known = input.job_id.is_some().then(|| service.store.admin().job(id, deadline));
-    let known = match known {
-        Some(known) => known.await,
+    let existing = input.job_id.is_some().then(|| service.store.admin().job(id, deadline));
+    let existing = match existing {
+        Some(lookup) => lookup.await,
         None => Vec::new(),
     };
-    if known.iter().filter_map(|(_, found)| found.as_ref().ok()?.as_ref()).any(|found| !found.has_spec(&job)) {
+    if existing.iter().filter_map(|(_, found)| found.as_ref().ok()?.as_ref()).any(|found| !found.has_spec(&job)) {
         return Err(job_differs());
     }
     let started = service.store.admin().start_job(&job, caller.name(), reason, deadline).await;
@@ -157,7 +157,7 @@ pub async fn job(request: HttpRequest, path: Path<String>, service: Data<Service
     let caller = service.caller(&request).await?;
     caller.needs(Role::Operate)?;
     let deadline = service.deadline_of(&request)?;
-    let _permit = service.lists.acquire(&request, deadline).await?;
+    let _permit = service.list_limit.acquire(&request, deadline).await?;
     let missing = || Problem::new(Code::JobNotFound, "no reachable home region has a job with this id");
     let id = Uuid::try_parse(&path).map_err(|_| missing())?;
     let found = service.store.admin().job(id, deadline).await;

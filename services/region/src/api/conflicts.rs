@@ -16,7 +16,7 @@ use super::audit::parse_record;
 use super::ok;
 use crate::auth::Caller;
 use crate::http::body;
-use crate::http::counted::Counted;
+use crate::http::counted::CountedArray;
 use crate::http::paging::{Cursor, newest_page};
 use crate::http::problem::{Code, Problem};
 use crate::http::query::{Params, parameter};
@@ -64,7 +64,7 @@ pub async fn list_conflicts(
     limit: usize,
 ) -> Result<ConflictsResponse, Problem> {
     let deadline = service.deadline_of(request)?;
-    let topics = service.scope(caller, params.get("topic"))?;
+    let topics = service.visible_topics(caller, params.get("topic"))?;
     let table = service.store.table();
     let known = |name: &str| table.iter().any(|(_, home)| home.name == name);
     let decided_in = params
@@ -82,7 +82,7 @@ pub async fn list_conflicts(
         },
     };
     let cursor = Cursor::parse(params.get("cursor"), table)?;
-    let _permit = service.lists.acquire(request, deadline).await?;
+    let _permit = service.list_limit.acquire(request, deadline).await?;
     let fetch = async |home, before, max_entries| service.store.fallbacks().conflicts(home, &query, before, max_entries, deadline).await;
     let found = newest_page(table, cursor, limit, fetch).await?;
     let conflicts = found.entries.into_iter().map(|(home, conflict)| ConflictDetails::new(home, conflict)).collect();
@@ -136,7 +136,7 @@ pub async fn acknowledge_conflict(
     // If the caller may not use the conflict's topic, it gets the same error as for a missing conflict.
     let not_found = || Problem::new(Code::RecordNotFound, "the conflict does not exist");
     let (home, number) = parse_id(service, &id).ok_or_else(not_found)?;
-    let topics = service.scope(caller, None)?;
+    let topics = service.visible_topics(caller, None)?;
     let found = service
         .store
         .fallbacks()
@@ -180,7 +180,7 @@ pub async fn acknowledge_many(request: HttpRequest, payload: Payload, service: D
 async fn acknowledge_ids(
     service: &Service,
     caller: &Caller,
-    ids: &Counted<String>,
+    ids: &CountedArray<String>,
     by: Acknowledgement<'_>,
     deadline: Instant,
 ) -> Result<AcknowledgeManyResponse, Problem> {
@@ -195,7 +195,7 @@ async fn acknowledge_ids(
             None => body.not_found.push(id.clone()),
         }
     }
-    let topics = service.scope(caller, None)?;
+    let topics = service.visible_topics(caller, None)?;
     let call = async |(home, mut ids): (HomeId, BTreeMap<i64, &String>)| {
         let numbers: Vec<i64> = ids.keys().copied().collect();
         let found = service.store.fallbacks().acknowledge_ids(home, &numbers, topics.as_deref(), by, deadline).await.map_err(|_| home)?;

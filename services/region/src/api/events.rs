@@ -1,4 +1,5 @@
 //! Applies events to entities, and looks up entities. An entity is one object, such as an order, whose state a state machine tracks.
+//! The state machine is stored as a topic, so its definition is part of a [`TopicPolicy`].
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Instant;
@@ -42,7 +43,7 @@ pub async fn event(request: HttpRequest, path: Path<String>, payload: Payload, s
     traces::annotate(policy.topic.as_str(), "event", 1);
     let result = service.store.machines().apply(&policy, std::slice::from_ref(&query), call.deadline).await.pop();
     let result = result.expect("one result per event");
-    service.decisions.count_events(&policy.topic, std::iter::once((query.entity.home(), &result)));
+    service.decision_metrics.count_events(&policy.topic, std::iter::once((query.entity.home(), &result)));
     match result {
         Ok(decision) => Ok(ok(&event_response(&service, &policy, machine, &decision, &query))),
         Err(rejection) => Err(event_problem(&service, &call.caller, &policy, machine, &query, rejection)),
@@ -81,7 +82,7 @@ pub async fn event_batch(
     traces::annotate(policy.topic.as_str(), "event", queries.len());
     let event_results = apply_each_once(&service, &policy, &mut queries, call.deadline).await;
     let outcomes = queries.iter().zip(&event_results).map(|(query, result)| (query.entity.home(), result));
-    service.decisions.count_events(&policy.topic, outcomes);
+    service.decision_metrics.count_events(&policy.topic, outcomes);
 
     let mut counts: BTreeMap<&'static str, usize> = BTreeMap::new();
     let mut count = |name| *counts.entry(name).or_default() += 1;
@@ -116,7 +117,7 @@ pub async fn event_batch(
     Ok(ok(&EventBatchResponse { results, counts }))
 }
 
-/// Converts the rejection of an event into its problem.
+/// Converts the store's error for an event without a verdict into the API's error.
 fn event_problem(
     service: &Service,
     caller: &Caller,
@@ -181,7 +182,7 @@ fn event_response<'a>(
     body
 }
 
-/// Returns the event's record if the request has claimed the work that follows the event. Without a claim, the record is `one_shot`.
+/// Returns the event's stored record if the request has claimed the work that follows the event. A `one_shot` record has no claim.
 fn claimed_record(decision: &EventDecision) -> Option<&Record> {
     decision.record.as_deref().filter(|record| !record.one_shot && decision.verdict == EventVerdict::Applied)
 }
@@ -223,7 +224,7 @@ pub async fn look_up_entity(
 ) -> Result<EntityResponse, Problem> {
     let machine = definition(policy)?;
     let key = parse_key(entity, &service.limits(), policy, service.store.table()).map_err(|p| p.at("/entity"))?;
-    let _permit = service.lookups.acquire(request, deadline).await?;
+    let _permit = service.lookup_limit.acquire(request, deadline).await?;
     let found = service.store.machines().entity(&policy.topic, &key, deadline).await;
     let found =
         found.map_err(|rejection| service.add_home_name(service.rejection_problem(caller, &policy.topic, rejection), key.home()))?;

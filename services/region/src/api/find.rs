@@ -1,4 +1,5 @@
 //! Finds a key in the topics that the caller may use, and in the consumer groups that are known to have used them.
+//! A record is the key's stored state in one topic and group.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -32,7 +33,7 @@ const LOOKUPS_AT_ONCE: usize = 8;
     responses((status = 200, body = FindResponse), (status = 503, description = "Too many searches are running.")))]
 pub async fn find(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let (caller, deadline, search) = read_input::<FindRequest>(&service, &request, payload, Role::Use).await?;
-    let _permit = service.lists.acquire(&request, deadline).await?;
+    let _permit = service.list_limit.acquire(&request, deadline).await?;
     find_key(&service, &caller, &search, deadline).await.map(|body| ok(&body))
 }
 
@@ -40,9 +41,11 @@ pub async fn find(request: HttpRequest, payload: Payload, service: Data<Service>
 pub struct FoundRecords<'k> {
     /// Sorted by topic and group.
     pub matches: Vec<FoundRecord<'k>>,
-    /// The key's digest in each pair of topic and group that was searched.
+    /// The key's digest (the hash that identifies its record) in each pair of topic and group that was searched.
     pub searched: Vec<Digest>,
+    /// Whether the search stopped at a limit.
     pub truncated: bool,
+    /// The homes that did not respond.
     pub incomplete: Vec<String>,
 }
 
@@ -51,6 +54,7 @@ pub struct FoundRecord<'k> {
     pub policy: Arc<TopicPolicy>,
     pub group: Group<'static>,
     pub key: Key<'k>,
+    /// The record as the key's home has it.
     pub home: HomeLookup,
 }
 
@@ -77,7 +81,7 @@ pub async fn find_records<'k>(
     deadline: Instant,
 ) -> Result<FoundRecords<'k>, Problem> {
     let group = search.group.as_deref().map(|group| parse_group(Some(group))).transpose()?;
-    let topics = routed(service, &search.key, policies(service, caller, search.topic.as_deref()).await?)?;
+    let topics = parse_key_by_topic(service, &search.key, topics_to_search(service, caller, search.topic.as_deref()).await?)?;
     let mut found = service.store.admin().find(&topics, group, deadline).await;
     let truncated = found.is_truncated || found.scopes.len() > MATCHES_MAX;
     found.scopes.truncate(MATCHES_MAX);
@@ -92,7 +96,7 @@ pub async fn find_records<'k>(
     let mut matches = Vec::new();
     for result in stream::iter(found.scopes).map(lookup).buffered(LOOKUPS_AT_ONCE).collect::<Vec<_>>().await {
         match result {
-            // The home may have no record, for example if the search found a copy that `dedup reshard` left behind.
+            // The home may have no record, for example if the search found a copy left in the key's previous home by `dedup reshard`.
             Ok(record) => matches.extend(record.home.record.is_some().then_some(record)),
             Err(home) => _ = found.incomplete.insert(home),
         }
@@ -102,7 +106,7 @@ pub async fn find_records<'k>(
     Ok(FoundRecords { matches, searched: found.searched, truncated, incomplete })
 }
 
-async fn policies(service: &Service, caller: &Caller, topic: Option<&str>) -> Result<Vec<Arc<TopicPolicy>>, Problem> {
+async fn topics_to_search(service: &Service, caller: &Caller, topic: Option<&str>) -> Result<Vec<Arc<TopicPolicy>>, Problem> {
     if let Some(name) = topic {
         return Ok(vec![service.topic(caller, name).await?]);
     }
@@ -112,7 +116,11 @@ async fn policies(service: &Service, caller: &Caller, topic: Option<&str>) -> Re
 }
 
 /// Returns the topics in which the key is valid, each with the key's full form in that topic. Fails if it is valid in none.
-fn routed<'k>(service: &Service, key: &'k str, policies: Vec<Arc<TopicPolicy>>) -> Result<Vec<(Arc<TopicPolicy>, Key<'k>)>, Problem> {
+fn parse_key_by_topic<'k>(
+    service: &Service,
+    key: &'k str,
+    policies: Vec<Arc<TopicPolicy>>,
+) -> Result<Vec<(Arc<TopicPolicy>, Key<'k>)>, Problem> {
     let (mut topics, mut problem) = (Vec::new(), None);
     for policy in policies {
         match parse_key(key, &service.limits(), &policy, service.store.table()) {

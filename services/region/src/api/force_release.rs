@@ -36,8 +36,8 @@ pub async fn force_release(
     force_release_key(&service, &call).await.map(|body| ok(&body))
 }
 
-/// Returns the problem for a key without an open claim. Another home can grant a key in place of its own, so `incomplete` lists the
-/// homes that did not respond and may still have a claim.
+/// Returns the problem for a key without an open claim. A fallback home can grant a claim in place of the key's own home, so `incomplete`
+/// lists the homes that did not respond and may still have one.
 pub(super) fn not_open(detail: &'static str, state: String, incomplete: Vec<String>) -> Problem {
     let problem = Problem::new(Code::RecordNotFound, detail).with("state", state);
     if incomplete.is_empty() { problem } else { problem.with("incomplete", incomplete) }
@@ -65,12 +65,14 @@ pub async fn force_release_key(service: &Service, call: &TopicCall<ForceReleaseR
         force: false,
     };
     let to_problem = |rejection| service.rejection_problem(caller, &policy.topic, rejection);
+    // The claim of a state machine's event is stored in its entity's home, which the key alone may not identify.
     let key = store.admin().locate_claim(policy, key, *deadline).await.map_err(to_problem)?;
     let finished = store
         .admin()
         .force_release(&key, &action, *deadline)
         .await
         .map_err(|rejection| service.add_home_name(to_problem(rejection), key.home()))?;
+    // `decided_in` is set if a fallback home had granted the claim in place of the key's own home.
     let ClaimActionResult { outcome, decided_in, incomplete } = finished;
     let decided_in = decided_in.map(|id| service.home_name(id));
     let incomplete = incomplete.into_iter().map(|id| service.home_name(id)).collect();

@@ -52,6 +52,7 @@ pub async fn forget_key(service: &Service, call: &TopicCall<ForgetRequest>) -> R
         ForgetOutcome::Changed => return Err(fence_differs()),
         ForgetOutcome::Unfinished(state) => return Err(unfinished(state)),
     }
+    // `unheard` lists the instances that are out of contact and may still have the key cached.
     let (regions, unheard) = invalidation_status(forgotten.regions);
     let (removed, replayed) = (forgotten.outcome != ForgetOutcome::Absent, forgotten.outcome == ForgetOutcome::Replayed);
     Ok(ForgetResponse { removed, replayed, regions, unheard })

@@ -7,7 +7,7 @@ use dedup_runtime::config::Role;
 
 use super::topic_call::{TopicCall, read_call};
 use super::{json, ok};
-use crate::auth::quota::Kind;
+use crate::auth::quota::QuotaKind;
 use crate::http::body;
 use crate::http::problem::{Code, Problem};
 use crate::service::Service;
@@ -18,7 +18,7 @@ use crate::wire::{IdsDetail, IdsRequest, IdsResponse, IssuedKey, TokensRequest, 
 const TOKENS_MAX: usize = 1_000;
 /// The maximum number of ids per request.
 const IDS_MAX: usize = 10_000;
-/// The number of digits at the end of an id that hold its index in the response. The home reserves a whole block and returns its first id.
+/// The last digits of an id are its index in the response. The home reserves a block of `IDS_MAX` ids and returns the first.
 const INDEX_DIGITS: usize = 4;
 
 /// Issue idempotency keys
@@ -48,7 +48,7 @@ pub async fn tokens(request: HttpRequest, path: Path<String>, payload: Payload, 
     if policy.policies.keys == Keys::Any {
         return Err(Problem::new(Code::KeysNotIssued, "the topic accepts any key; set its keys policy to issued to issue keys"));
     }
-    caller.charge_keys(Kind::Decide, count)?;
+    caller.charge_keys(QuotaKind::Decide, count)?;
     let issued = service.store.claims().issue(&policy.topic, (home, &prefix), lifetime_ms, count).await;
     let issued = issued.map_err(|rejection| service.rejection_problem(&caller, &policy.topic, rejection))?;
     let expires_at = time_text(issued.expires_ms).unwrap_or_default();

@@ -34,7 +34,7 @@ pub async fn last_forgotten(
     });
     let keys = keys.collect::<Result<Vec<_>, _>>()?;
 
-    let _permit = service.lookups.acquire(&request, deadline).await?;
+    let _permit = service.lookup_limit.acquire(&request, deadline).await?;
     let times = service.store.admin().last_forgotten(&policy.topic, &group, &keys, deadline).await;
     let times = times.map_err(|rejection| service.rejection_problem(&caller, &policy.topic, rejection))?;
     let results = times.into_iter().map(|time| LastForgottenItem { forgotten_at: time.and_then(time_text) }).collect();

@@ -10,7 +10,7 @@ use dedup_core::{KeepKey, Machine, MachineError, Order, Policies, Topic, TopicPo
 use dedup_runtime::config::Role;
 use dedup_store::{PutTopic, TopicSpec, TopicsError};
 
-use super::topics::{applied, check_region, etag, if_match, put_response, topics_problem, window_json};
+use super::topics::{check_region, etag, if_match, put_response, status_by_home, topics_problem, window_json};
 use super::{json, ok};
 use crate::auth::Caller;
 use crate::auth::quota;
@@ -44,12 +44,12 @@ impl MachineCall {
     /// Loads the machine's policy and charges the items to the caller's quota.
     pub async fn policy(&self, service: &Service, items: usize) -> Result<Arc<TopicPolicy>, Problem> {
         let policy = service.policy(&self.caller, self.topic.clone()).await?;
-        self.caller.charge_keys(quota::Kind::Decide, items)?;
+        self.caller.charge_keys(quota::QuotaKind::Decide, items)?;
         Ok(policy)
     }
 }
 
-/// Returns the state machine definition in a policy.
+/// Returns the state machine definition from the policy of its topic.
 pub(super) fn definition(policy: &TopicPolicy) -> Result<&Machine, Problem> {
     policy.policies.machine.as_deref().ok_or_else(|| Problem::new(Code::Internal, "the state machine's definition is missing"))
 }
@@ -202,7 +202,7 @@ pub async fn machines(request: HttpRequest, service: Data<Service>) -> Result<Ht
 
 /// Returns the state machines that the caller may use.
 pub async fn list_machines(service: &Service, request: &HttpRequest, caller: &Caller) -> Result<MachinesResponse, Problem> {
-    let _permit = service.lists.acquire(request, service.deadline_of(request)?).await?;
+    let _permit = service.list_limit.acquire(request, service.deadline_of(request)?).await?;
     let topics = service.store.topics().list().await;
     Ok(MachinesResponse {
         machines: topics
@@ -232,7 +232,7 @@ pub async fn delete_machine(request: HttpRequest, path: Path<String>, service: D
     let policy = service.definition(&caller, parse_machine(&path)?).await?;
     let outcome = service.store.topics().delete(&policy.topic, if_match(&request)?, caller.name(), deadline).await;
     let outcome = outcome.map_err(|e| machines_problem(&e))?;
-    Ok(ok(&DeleteTopicResponse { version: outcome.version, homes: applied(outcome.homes) }))
+    Ok(ok(&DeleteTopicResponse { version: outcome.version, homes: status_by_home(outcome.homes) }))
 }
 
 /// Builds the response for a state machine. Returns `None` if the policy belongs to an ordinary topic.

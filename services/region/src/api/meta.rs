@@ -49,7 +49,7 @@ pub async fn regions(request: HttpRequest, service: Data<Service>) -> Result<Htt
     Ok(ok(&json!({ "region": service.region, "instance": service.instance, "homes": homes(&service, true), "tiers": tiers(&service) })))
 }
 
-/// Returns the health of each home. `with_details` adds what only operators may see.
+/// Returns the health of each home. `with_details` adds what only operators may see. The filters are Bloom filters of stored keys.
 fn homes(service: &Service, with_details: bool) -> Value {
     let table = service.store.table();
     let homes = service.store.homes().health().into_iter().zip(table.iter()).map(|(health, (id, spec))| {
@@ -64,8 +64,8 @@ fn homes(service: &Service, with_details: bool) -> Value {
             "filter_bytes": health.filters.1,
             "round_trip_ms": health.round_trip.map(|d| d.as_secs_f64() * 1000.0),
         });
-        // A fallback home in this region can decide keys in place of the listed home, as during an outage. It queues those decisions
-        // in a journal until the listed home has received them.
+        // A fallback home in this region can return verdicts for the listed home's keys, as during an outage. It queues those verdicts in a
+        // journal until the listed home has received them.
         let journals = service.store.fallbacks().journals(&spec.name);
         if let (false, Value::Object(members)) = (journals.is_empty(), &mut home) {
             let journal = |(fallback, state): (String, FallbackState)| {

@@ -64,12 +64,12 @@ pub async fn list_open(
         }
     };
     let cursor = Cursor::parse(params.get("cursor"), service.store.table())?;
-    let _permit = service.lists.acquire(request, deadline).await?;
+    let _permit = service.list_limit.acquire(request, deadline).await?;
     let topics = topics_of(service, caller, params.get("topic")).await?;
     let (note, owner, group) = (text_filter(params, "note")?, text_filter(params, "owner")?, text_filter(params, "group")?);
     let query = ClaimQuery { topics: &topics, states: &states, note, owner, group };
     // Stop early if the client has disconnected and other list requests are queued.
-    let is_abandoned = || service.lists.has_waiters() && connections::has_closed(request);
+    let is_abandoned = || service.list_limit.has_waiters() && connections::has_closed(request);
     page(service, query, limit, cursor, deadline, is_abandoned).await
 }
 
@@ -83,7 +83,7 @@ pub async fn count_open(
     skipped: &[String],
 ) -> Result<(Vec<(OpenState, i64)>, Vec<String>), Problem> {
     let deadline = service.deadline_of(request)?;
-    let _permit = service.lists.acquire(request, deadline).await?;
+    let _permit = service.list_limit.acquire(request, deadline).await?;
     let topics = topics_of(service, caller, topic).await?;
     let homes = service.store.table().iter().filter(|(_, spec)| !skipped.contains(&spec.name));
     let found = join_all(homes.map(async |(id, spec)| (&spec.name, service.store.admin().count_claims(id, &topics, deadline).await)));

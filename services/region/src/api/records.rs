@@ -40,9 +40,10 @@ pub async fn lookup(request: HttpRequest, path: Path<String>, payload: Payload, 
         }
     };
     let record = home.record.as_ref();
+    // `home_ms` is the home's current time.
     let state = record.map_or("absent", |r| state_now(r, call.policy.rules(), home.home_ms));
-    // A negative location is an archive of older keys. It keeps few details, and only a range for the time that a key was first seen:
-    // from `first_seen_ms` to `ends_ms`.
+    // `segment` has the record's location. A negative one is an archive of older keys, which keeps few details, and only a range for the
+    // time that a key was first seen: from `first_seen_ms` to `ends_ms`.
     let archived = home.segment.as_ref().is_some_and(|(location, _)| *location < 0);
     let record = record.map(|r| RecordDetails {
         segment: home.segment.as_ref().map(|(id, state)| location_text(*id, state)).unwrap_or_default(),
@@ -93,7 +94,7 @@ pub async fn look_up<'a>(service: &Service, request: &HttpRequest, call: &'a Top
     let TopicCall { caller, deadline, input, policy } = call;
     let key = parse_key(&input.key, &service.limits(), policy, service.store.table())?;
     let group = parse_group(input.group.as_deref())?;
-    let _permit = service.lookups.acquire(request, *deadline).await?;
+    let _permit = service.lookup_limit.acquire(request, *deadline).await?;
     let tiers = service.store.admin().lookup(&policy.topic, &group, &key, *deadline).await;
     let tiers =
         tiers.map_err(|rejection| service.add_home_name(service.rejection_problem(caller, &policy.topic, rejection), key.home()))?;

@@ -62,12 +62,15 @@ pub async fn resolve_key(service: &Service, call: &TopicCall<ResolveRequest>) ->
         force: input.force,
     };
     let to_problem = |rejection| service.rejection_problem(caller, &policy.topic, rejection);
+    // The claim of a state machine's event is stored in its entity's home, which the key alone may not identify.
     let key = store.admin().locate_claim(policy, key, *deadline).await.map_err(to_problem)?;
     let finished = store
         .admin()
         .resolve(&key, &resolution, &action, *deadline)
         .await
         .map_err(|rejection| service.add_home_name(to_problem(rejection), key.home()))?;
+    // `decided_in` is set if a fallback home had granted the claim in place of the key's own home. `incomplete` lists the homes that did
+    // not respond and may still have a claim.
     let ClaimActionResult { outcome: result, decided_in, incomplete } = finished;
     let decided_in = decided_in.map(|id| service.home_name(id));
     let incomplete = incomplete.into_iter().map(|id| service.home_name(id)).collect();

@@ -17,7 +17,7 @@ use crate::service::Service;
 use crate::wire::parse::{check_reason, parse_fence, parse_group, parse_key};
 use crate::wire::{ResolveAs, ResolveBatch, ResolveBatchItem, ResolveBatchResponse, ResolveItem, ResolveResult};
 
-/// A batch with its items parsed.
+/// A request to resolve held keys, with each item parsed separately.
 pub struct HeldKeys {
     pub r#as: ResolveAs,
     pub reason: String,
@@ -89,8 +89,8 @@ pub async fn resolve_held(service: &Service, call: &TopicCall<HeldKeys>) -> Resu
     Ok(parsed.into_iter().map(result).collect())
 }
 
-/// Returns the record that an item names, and the fence that it must still have, if the item gives one. The fence changes with each
-/// new owner of the key, so it protects an attempt that the operator has not seen.
+/// Returns the record (a key's stored state) that an item names, and the fence that it must still have, if the item gives one. The fence
+/// changes with each new owner of the key, so it protects an attempt that the operator has not seen.
 fn parse_item<'a>(
     service: &Service,
     policy: &TopicPolicy,

@@ -21,7 +21,7 @@ pub async fn segments(request: HttpRequest, service: Data<Service>) -> Result<Ht
     caller.needs(Role::Operate)?;
     Params::read(&request, &[])?;
     let deadline = service.deadline_of(&request)?;
-    let _permit = service.lists.acquire(&request, deadline).await?;
+    let _permit = service.list_limit.acquire(&request, deadline).await?;
     let mut body = SegmentsResponse { segments: Vec::new(), incomplete: Vec::new() };
     for (home, found) in service.store.homes().segments(deadline).await {
         match found {

@@ -1,4 +1,4 @@
-//! Verdict counts of this instance, or of all regions.
+//! Serves `GET /v1/stats`: the verdict counts of this instance, or of all regions.
 
 use std::cmp::Reverse;
 use std::time::Instant;
@@ -34,13 +34,13 @@ pub async fn stats(request: HttpRequest, service: Data<Service>) -> Result<HttpR
     let caller = service.caller(&request).await?;
     caller.needs(Role::Operate)?;
     let params = Params::read(&request, &["period", "topic"])?;
-    let _permit = service.lists.acquire(&request, service.deadline_of(&request)?).await?;
+    let _permit = service.list_limit.acquire(&request, service.deadline_of(&request)?).await?;
     let body = match (parse_period(&params)?, params.get("topic")) {
-        (None, None) => of_instance(&service, &caller),
+        (None, None) => instance_stats(&service, &caller),
         (None, Some(_)) => return Err(parameter("topic", "requires the parameter period")),
         (Some(minutes), topic) => {
             let timeout = service.requested_timeout_of(&request)?.map_or(READ_TIMEOUT, |requested| requested.min(READ_TIMEOUT));
-            of_deployment(&service, service.scope(&caller, topic)?.as_deref(), minutes, Instant::now() + timeout).await
+            deployment_stats(&service, service.visible_topics(&caller, topic)?.as_deref(), minutes, Instant::now() + timeout).await
         }
     };
     Ok(ok(&body))
@@ -55,8 +55,8 @@ pub fn parse_period(params: &Params) -> Result<Option<i32>, Problem> {
     minutes.map(Some).ok_or_else(|| parameter("period", "must be whole minutes or hours from 1m to 24h"))
 }
 
-fn of_instance(service: &Service, caller: &Caller) -> StatsResponse {
-    let tallies = service.decisions.tallies().into_iter().filter(|(topic, ..)| caller.may_use(topic));
+fn instance_stats(service: &Service, caller: &Caller) -> StatsResponse {
+    let tallies = service.decision_metrics.tallies().into_iter().filter(|(topic, ..)| caller.may_use(topic));
     StatsResponse {
         region: service.region.clone(),
         instance: service.instance.clone(),
@@ -68,11 +68,12 @@ fn of_instance(service: &Service, caller: &Caller) -> StatsResponse {
 }
 
 /// Reads the past `minutes` from all homes, for the topics in `scope`. `None` means all topics.
-async fn of_deployment(service: &Service, scope: Option<&[String]>, minutes: i32, deadline: Instant) -> StatsResponse {
+async fn deployment_stats(service: &Service, scope: Option<&[String]>, minutes: i32, deadline: Instant) -> StatsResponse {
     service.recorder.flush().await;
     let (store, periods) = (&service.store, [minutes]);
     let homes = join_all(store.table().iter().map(|(id, _)| store.homes().stats(id, &periods, deadline)));
     let (homes, mut history) = join(homes, history::read(store, scope, None, minutes, deadline)).await;
+    // A region's `series` has its counts by topic and home, and `sources` has the same counts by topic and consumer group.
     let regions: Vec<Region<'_, 1>> = by_region(service, homes.iter().map(|stats| stats.as_ref().ok()), scope);
     let stats = regions.iter().flat_map(|region| {
         let active = region.series.iter().filter(|(_, [counts])| counts.requests() > 0);
@@ -94,7 +95,7 @@ async fn of_deployment(service: &Service, scope: Option<&[String]>, minutes: i32
     }
 }
 
-/// `region` has a single period, the requested one, at index 0.
+/// Builds a region's totals. `region` has a single period, the requested one, at index 0.
 fn region_body(region: &Region<'_, 1>, history: Option<Points>) -> RegionStats {
     let total = region.total(0);
     let point = |(start_ms, (first, duplicate))| StatsPoint { at: time_text(start_ms), first, duplicate };

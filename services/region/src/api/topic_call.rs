@@ -1,4 +1,4 @@
-//! The first steps of a request about a topic's records: authenticate the caller, parse the body and load the topic.
+//! The first steps of a request about a topic's stored keys: authenticate the caller, parse the body and load the topic's policy.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -44,7 +44,8 @@ pub async fn read_call<T: DeserializeOwned>(
     Ok(TopicCall { caller, deadline, input, policy })
 }
 
-/// Like [`read_call`], for an operator who releases or resolves a claim. Also accepts `machine/<name>`, the topic of an event's claim.
+/// Like [`read_call`], for an operator who releases or resolves a claim. Also accepts `machine/<name>`, the topic that has the claims of a
+/// state machine's events.
 pub async fn read_claim_call<T: DeserializeOwned>(
     service: &Service,
     request: &HttpRequest,

@@ -62,7 +62,7 @@ pub(super) fn put_response(outcome: PutOutcome) -> HttpResponse {
     let unfinished = UnfinishedCounts::of(outcome.freed);
     let body = PutTopicResponse {
         version: outcome.policy.version,
-        homes: applied(outcome.homes),
+        homes: status_by_home(outcome.homes),
         changes: SettingChange::all(outcome.changes),
         unfinished,
     };
@@ -102,7 +102,7 @@ fn spec(service: &Service, input: &PutTopicRequest) -> Result<TopicSpec, Problem
     Ok(TopicSpec { window, lease_ms, lease_max_ms, keep_key, default_region: input.default_region.clone(), keep_results_ms, policies })
 }
 
-/// Rejects a setting that names an unknown prefix.
+/// Rejects a setting that names an unknown region prefix.
 pub(super) fn check_region(service: &Service, setting: &str, prefix: Option<&str>) -> Result<(), Problem> {
     let known = service.store.table().known_prefixes();
     let Some(prefix) = prefix.filter(|prefix| !known.contains(prefix)) else { return Ok(()) };
@@ -174,7 +174,7 @@ pub async fn get(request: HttpRequest, path: Path<String>, service: Data<Service
 pub async fn list(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Use)?;
-    let _permit = service.lists.acquire(&request, service.deadline_of(&request)?).await?;
+    let _permit = service.list_limit.acquire(&request, service.deadline_of(&request)?).await?;
     let topics = service.store.topics().list().await;
     Ok(ok(&TopicsResponse {
         topics: topics
@@ -207,11 +207,11 @@ pub async fn delete(request: HttpRequest, path: Path<String>, service: Data<Serv
         TopicsError::NotFound => caller.missing_topic(&policy.topic),
         other => topics_problem(&other),
     })?;
-    Ok(ok(&DeleteTopicResponse { version: outcome.version, homes: applied(outcome.homes) }))
+    Ok(ok(&DeleteTopicResponse { version: outcome.version, homes: status_by_home(outcome.homes) }))
 }
 
 /// Returns each home's status: `applied`, or `pending` if the service is still retrying there.
-pub(super) fn applied(homes: Vec<(String, bool)>) -> std::collections::BTreeMap<String, &'static str> {
+pub(super) fn status_by_home(homes: Vec<(String, bool)>) -> std::collections::BTreeMap<String, &'static str> {
     homes.into_iter().map(|(home, is_applied)| (home, if is_applied { "applied" } else { "pending" })).collect()
 }
 
@@ -219,10 +219,10 @@ pub(super) fn applied(homes: Vec<(String, bool)>) -> std::collections::BTreeMap<
 /// policy unambiguously, or `*` for any version. `If-None-Match: *` requires that the topic does not exist.
 pub(super) fn if_match(request: &HttpRequest) -> Result<Option<TopicTag>, Problem> {
     if let Some(value) = request.headers().get("if-none-match") {
-        let none = value.as_bytes() == b"*" && !request.headers().contains_key("if-match");
+        let is_valid = value.as_bytes() == b"*" && !request.headers().contains_key("if-match");
         // Version 0 means that the topic does not exist. Without a stamp (the id of one update), only the version is compared.
-        let none = none.then_some(Some(TopicTag { version: 0, stamp: None }));
-        return none
+        let must_not_exist = is_valid.then_some(Some(TopicTag { version: 0, stamp: None }));
+        return must_not_exist
             .ok_or_else(|| Problem::new(Code::InvalidField, "the If-None-Match header must be * and cannot be combined with If-Match"));
     }
     let Some(value) = request.headers().get("if-match") else { return Ok(None) };

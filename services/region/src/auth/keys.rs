@@ -162,7 +162,7 @@ impl Keys {
         if text.len() > BYTES_MAX {
             return Err(format!("the key set is larger than {BYTES_MAX} bytes"));
         }
-        let set: Set = serde_json::from_slice(&text).map_err(|error| format!("invalid JSON Web Key Set: {error}"))?;
+        let set: KeySetDocument = serde_json::from_slice(&text).map_err(|error| format!("invalid JSON Web Key Set: {error}"))?;
         let keys: Vec<Key> = set.keys.into_iter().filter_map(Key::read).collect();
         // An empty set is valid: the issuer has withdrawn its last key.
         Ok((keys, Sha256::digest(&text).into()))
@@ -181,7 +181,7 @@ pub async fn count(jwks: &str) -> Result<usize, String> {
 
 /// A JWKS document. Each key is parsed separately, so that a key of an unknown type does not invalidate the others.
 #[derive(Deserialize)]
-struct Set {
+struct KeySetDocument {
     keys: Vec<Value>,
 }
 

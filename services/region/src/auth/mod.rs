@@ -16,7 +16,7 @@ use dedup_runtime::config::{CallerConfig, Config, Role, TokenDigest, TopicPatter
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use crate::auth::quota::{Kind, Quota};
+use crate::auth::quota::{Quota, QuotaKind};
 use crate::http::problem::{Code, Problem};
 
 pub use jwt::Issuer;
@@ -127,12 +127,12 @@ impl Caller {
     }
 
     /// Charges one request, and fails if it exceeds the caller's quota.
-    pub fn charge_request(&self, kind: Kind) -> Result<(), Problem> {
+    pub fn charge_request(&self, kind: QuotaKind) -> Result<(), Problem> {
         self.quota().map_or(Ok(()), |quota| quota.request(kind))
     }
 
     /// Charges all keys of a request, and fails if they exceed the caller's quota.
-    pub fn charge_keys(&self, kind: Kind, keys: usize) -> Result<(), Problem> {
+    pub fn charge_keys(&self, kind: QuotaKind, keys: usize) -> Result<(), Problem> {
         self.quota().map_or(Ok(()), |quota| quota.keys(kind, keys))
     }
 
@@ -169,7 +169,7 @@ impl Caller {
         self.topics().is_none_or(|patterns| patterns.iter().any(|pattern| pattern.as_str() == "*"))
     }
 
-    /// Like [`Caller::may_use`], for a topic name as the homes store it, such as `machine/<name>` for a state machine.
+    /// Like [`Caller::may_use`], for a topic name in its stored form, such as `machine/<name>` for a state machine.
     pub fn may_see(&self, topic: &str) -> bool {
         Topic::from_stored(topic).is_ok_and(|topic| self.may_use(&topic))
     }

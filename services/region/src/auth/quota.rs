@@ -1,7 +1,7 @@
 //! Per-caller rate limits, as token buckets. A caller's excess requests are rejected, and other callers are unaffected.
 //!
-//! Completions, releases and extensions have separate buckets, so a caller can always finish claims at the rate at which it may
-//! make them, whatever else it sends.
+//! Completions, releases and extensions "finish" a claim. They have separate buckets, so that a caller's other traffic never prevents it
+//! from finishing claims as fast as it may make them.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub struct Quota {
 
 /// Selects the buckets that a request is charged to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum QuotaKind {
     /// A check, a claim, or any other request that is not `Finish`.
     Decide,
     /// A completion, release or extension.
@@ -53,19 +53,19 @@ impl Quota {
     }
 
     /// Charges one request.
-    pub fn request(&self, kind: Kind) -> Result<(), Problem> {
+    pub fn request(&self, kind: QuotaKind) -> Result<(), Problem> {
         self.of(kind).requests.as_ref().map_or(Ok(()), |bucket| bucket.take(1))
     }
 
     /// Charges all keys of a request, or none if they exceed the quota.
-    pub fn keys(&self, kind: Kind, keys: usize) -> Result<(), Problem> {
+    pub fn keys(&self, kind: QuotaKind, keys: usize) -> Result<(), Problem> {
         self.of(kind).keys.as_ref().map_or(Ok(()), |bucket| bucket.take(keys))
     }
 
-    fn of(&self, kind: Kind) -> &Buckets {
+    fn of(&self, kind: QuotaKind) -> &Buckets {
         match kind {
-            Kind::Decide => &self.decide,
-            Kind::Finish => &self.finish,
+            QuotaKind::Decide => &self.decide,
+            QuotaKind::Finish => &self.finish,
         }
     }
 }
@@ -116,22 +116,22 @@ mod tests {
     #[test]
     fn an_empty_bucket_rejects_with_a_retry_delay() {
         let quota = quota(0, 100);
-        quota.keys(Kind::Decide, 1_000).expect("a full batch");
-        let error = quota.keys(Kind::Decide, 50).expect_err("the bucket is empty");
+        quota.keys(QuotaKind::Decide, 1_000).expect("a full batch");
+        let error = quota.keys(QuotaKind::Decide, 50).expect_err("the bucket is empty");
         assert_eq!((error.code, &error.extensions["max"], &error.extensions["left"]), (Code::QuotaExceeded, &100.into(), &0.into()));
         let wait = error.extensions["retry_after_ms"].as_u64().expect("a number");
         assert!((400..=501).contains(&wait), "50 keys are available after half a second, not {wait} ms");
-        quota.keys(Kind::Finish, 1_000).expect("finishing has its own bucket");
-        quota.keys(Kind::Decide, 0).expect("zero keys always fit");
-        (0..100).for_each(|_| quota.request(Kind::Decide).expect("requests are not counted"));
+        quota.keys(QuotaKind::Finish, 1_000).expect("finishing has its own bucket");
+        quota.keys(QuotaKind::Decide, 0).expect("zero keys always fit");
+        (0..100).for_each(|_| quota.request(QuotaKind::Decide).expect("requests are not counted"));
     }
 
     #[test]
     fn requests_and_keys_are_limited_separately() {
         let quota = quota(10, 0);
-        let taken = (0..100).take_while(|_| quota.request(Kind::Decide).is_ok()).count();
+        let taken = (0..100).take_while(|_| quota.request(QuotaKind::Decide).is_ok()).count();
         assert!((10..=12).contains(&taken), "{taken}");
-        quota.keys(Kind::Decide, 1_000).expect("keys are not counted");
+        quota.keys(QuotaKind::Decide, 1_000).expect("keys are not counted");
         assert!(Quota::new(&QuotaConfig { requests_per_second: 0, keys_per_second: 0 }).is_none());
     }
 }

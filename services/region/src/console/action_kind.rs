@@ -1,4 +1,4 @@
-//! The actions that an operator can apply to a key.
+//! The actions that an operator can apply to a key in the console, with their form values and descriptions.
 
 use super::form::Form;
 use crate::http::problem::Problem;
@@ -20,7 +20,9 @@ pub fn outcome_of(form: &Form) -> Result<(ResolveAs, &'static str), Problem> {
 /// An operator action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ActionKind {
+    /// Releases an open claim without its owner.
     ForceRelease,
+    /// Sets the outcome of an unfinished claim, or allows a retry.
     Resolve,
     Forget,
 }

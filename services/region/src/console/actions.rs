@@ -33,8 +33,8 @@ pub async fn confirm(request: HttpRequest, payload: Payload, service: Data<Servi
 fn confirmation_form(visitor: &Visitor, kind: ActionKind, form: &Form, problem: Option<&Problem>) -> Markup {
     let fields = &KeyFields::of(form);
     html! {
-        (layout::address(&fields.link()))
-        @if let Some(problem) = problem { (layout::outcome(&html! { p.notice.bad role="alert" { (sanitize(&error_message(problem))) } })) }
+        (layout::reload_url(&fields.link()))
+        @if let Some(problem) = problem { (layout::form_outcome(&html! { p.notice.bad role="alert" { (sanitize(&error_message(problem))) } })) }
         article.key {
             p.of { (fields.topic) @if !matches!(fields.group, "" | "default") { " · group " (sanitize(fields.group)) } }
             h1 { (kind.title()) " " bdi { (sanitize(fields.key)) } "?" }
@@ -74,7 +74,7 @@ pub async fn perform(request: HttpRequest, payload: Payload, service: Data<Servi
     let (kind, fields) = (ActionKind::of(&form)?, KeyFields::of(&form));
     Ok(match apply(&service, &visitor, kind, &fields, &form).await {
         Ok(notice) => {
-            let notice = layout::outcome(&html! { p.notice.good role="status" { (notice) } });
+            let notice = layout::form_outcome(&html! { p.notice.good role="status" { (notice) } });
             key_page(&request, &service, &visitor, &fields, Some(notice)).await
         }
         Err(problem) if matches!(problem.code, Code::FenceDiffers | Code::RecordNotFound | Code::UnfinishedClaims) => {
@@ -108,9 +108,9 @@ async fn apply(service: &Service, visitor: &Visitor, kind: ActionKind, fields: &
     let caller = visitor.caller.clone();
     match kind {
         ActionKind::ForceRelease => {
-            let opened =
+            let call =
                 TopicCall::new(service, caller, Role::Operate, fields.topic, ForceReleaseRequest { key, group, reason, fence }).await?;
-            let released = force_release_key(service, &opened).await?;
+            let released = force_release_key(service, &call).await?;
             Ok(format!(
                 "Released attempt {}. The next request gets the verdict first.{}",
                 released.attempt,
@@ -120,12 +120,12 @@ async fn apply(service: &Service, visitor: &Visitor, kind: ActionKind, fields: &
         ActionKind::Resolve => {
             let (r#as, description) = outcome_of(form)?;
             let body = ResolveRequest { key, group, r#as, result: None, reason, fence, force: is_running(form) };
-            let opened = TopicCall::new(service, caller, Role::Operate, fields.topic, body).await?;
-            let resolved = resolve_key(service, &opened).await?;
+            let call = TopicCall::new(service, caller, Role::Operate, fields.topic, body).await?;
+            let resolved = resolve_key(service, &call).await?;
             Ok(format!("Resolved. {description}{}", open_claim_warning(&resolved.incomplete)))
         }
         ActionKind::Forget => {
-            let opened = TopicCall::new(
+            let call = TopicCall::new(
                 service,
                 caller,
                 Role::Operate,
@@ -133,7 +133,7 @@ async fn apply(service: &Service, visitor: &Visitor, kind: ActionKind, fields: &
                 ForgetRequest { key, group, reason, fence, force: false, dry_run: false },
             )
             .await?;
-            let forgotten = forget_key(service, &opened).await?;
+            let forgotten = forget_key(service, &call).await?;
             let pending: Vec<String> =
                 forgotten.regions.into_iter().filter(|(_, state)| *state != "done").map(|(region, _)| region).collect();
             Ok(match (forgotten.removed, pending.as_slice()) {
@@ -147,7 +147,7 @@ async fn apply(service: &Service, visitor: &Visitor, kind: ActionKind, fields: &
     }
 }
 
-/// `homes` did not respond, and may have granted the key in place of its own home.
+/// Warns that `homes`, which did not respond, may have granted a claim as a fallback for the key's own home.
 fn open_claim_warning(homes: &[String]) -> String {
     if homes.is_empty() { String::new() } else { format!(" A claim on the key may still be open in: {}.", homes.join(", ")) }
 }

@@ -1,4 +1,5 @@
 //! The audit log page, which lists operator actions on keys and changes to topics.
+//! An entry identifies its key only by a record ID, which is a hash of the topic, group and key.
 
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};

@@ -1,4 +1,5 @@
-//! The list of open claims, from which an operator resolves held keys: those in doubt or exhausted (out of attempts).
+//! The console's list of open claims, from which an operator resolves held keys: those in doubt (the work's outcome is unknown) or
+//! exhausted (out of attempts). To resolve a key is to set its outcome, or to allow a retry.
 
 use std::collections::HashSet;
 
@@ -54,7 +55,7 @@ pub async fn resolve(request: HttpRequest, payload: Payload, service: Data<Servi
         Ok(part) => part.clone(),
         Err(problem) => html! { p.notice.bad role="alert" { (sanitize(&problem.detail)) } },
     };
-    let content = html! { h1 { "Open claims" } (layout::outcome(&or_error(&report))) (or_error(&list)) };
+    let content = html! { h1 { "Open claims" } (layout::form_outcome(&or_error(&report))) (or_error(&list)) };
     let page = layout::page(&service, &visitor, Tab::Claims, &content);
     Ok(match report {
         Ok(_) => layout::ok(page),
@@ -155,7 +156,8 @@ fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
     }
 }
 
-/// The checkboxes belong to this form by its id, because each key's link is a form too, and forms cannot be nested.
+/// Renders the form that resolves the selected keys. The checkboxes refer to it by its id, because each key's link is a form too, and forms
+/// cannot be nested.
 fn resolve_form(visitor: &Visitor, params: &Params, sent: Option<&Form>) -> Markup {
     let sent = |name| sent.map_or("", |form| form.get(name));
     html! {

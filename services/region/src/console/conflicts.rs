@@ -1,4 +1,4 @@
-//! The conflicts page, where operators list and acknowledge keys that two regions granted.
+//! The conflicts page, where operators list and acknowledge keys that got `first` in two regions. Each such `first` is called a grant.
 
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
@@ -41,7 +41,7 @@ pub async fn acknowledge(request: HttpRequest, payload: Payload, service: Data<S
         Ok(done) => html! { p.notice.good role="status" { "Acknowledged: " (done.id) "." } },
         Err(problem) => html! { p.notice.bad role="alert" { "Not acknowledged: " (sanitize(&problem.detail)) } },
     };
-    let page = render(&request, &service, &visitor, layout::outcome(&notice), result.is_err().then_some(&form)).await?;
+    let page = render(&request, &service, &visitor, layout::form_outcome(&notice), result.is_err().then_some(&form)).await?;
     Ok(match result {
         Ok(_) => layout::ok(page),
         Err(problem) => with_status_of(&problem, page),

@@ -97,7 +97,7 @@ pub fn share(part: u64, all: u64) -> Option<f64> {
     (all > 0).then(|| part as f64 / all as f64)
 }
 
-/// Formats a fraction as in `12.3%`, or `None` as `–`. Only none and all are `0.0%` and `100.0%`.
+/// Formats a fraction as in `12.3%`, or `None` as `–`. Only exactly 0 and 1 become `0.0%` and `100.0%`.
 pub fn percent(share: Option<f64>) -> String {
     match share {
         None => "–".into(),
@@ -113,7 +113,7 @@ pub fn fraction_text(part: u64, all: u64) -> String {
     format!("{} of {}", grouped(part), grouped(all))
 }
 
-/// Names who sent requests, within a sentence.
+/// Names the sender of requests, for use within a sentence. SQL callers are applications that call a home's SQL functions directly.
 pub fn source_label(source: Source<'_>) -> String {
     match source {
         Source::Group(group) => format!("group {group}"),

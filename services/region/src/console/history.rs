@@ -13,8 +13,8 @@ use crate::wire::{AuditResponse, OperatorAction};
 
 const ENTRIES_MAX: usize = 20;
 
-/// Returns the audit log's entries for a key's digests, or `None` if it certainly has none. Call it only for a visitor with the role
-/// `operate`.
+/// Returns the audit log's entries for a key, or `None` if it certainly has none. `records` has the key's digests (hashes), one for each
+/// topic and group. Call it only for a visitor with the role `operate`.
 pub async fn read(service: &Service, request: &HttpRequest, records: &[Digest]) -> Result<Option<AuditResponse>, Problem> {
     let found = record_history(service, request, records, ENTRIES_MAX).await?;
     Ok(Some(found).filter(|found| !found.entries.is_empty() || !found.incomplete.is_empty()))
@@ -31,7 +31,7 @@ pub fn render(found: &AuditResponse) -> Markup {
     }
 }
 
-/// Describes an audited action as what its actor did. `key` refers to the key, if the action was on one.
+/// Describes an audited action as what its actor did. `key` is the wording for the affected key, such as "it" or "a key".
 pub fn action_text(entry: &OperatorAction, key: &str) -> String {
     let topic = entry
         .topic
@@ -52,6 +52,7 @@ pub fn action_text(entry: &OperatorAction, key: &str) -> String {
         "create-topic" => format!("created {topic}"),
         "update-topic" => format!("changed {topic}"),
         "delete-topic" => format!("deleted {topic}"),
+        // The epoch is the first part of every fence. An operator raises it so that fences keep increasing, as after `pg_upgrade`.
         "raise-epoch" => "raised the home's epoch".into(),
         other => other.into(),
     }

@@ -10,7 +10,7 @@ use maud::{Markup, html};
 
 use super::form::Form;
 use super::key_fields::{KeyFields, searched_key};
-use super::key_view::{View, key_content, search_form};
+use super::key_view::{KeyView, key_content, search_form};
 use super::layout::{self, Tab};
 use super::page_error::{PageError, with_status_of};
 use super::sanitize::sanitize;
@@ -45,7 +45,7 @@ pub async fn submit(request: HttpRequest, payload: Payload, service: Data<Servic
         Ok(found) => found,
         Err(problem) => return Ok(error_page(&service, &visitor, &fields, &problem, None)),
     };
-    // A key without a record may have been forgotten.
+    // A key without a record (stored state) may have been forgotten, which the audit log would show.
     let may_have_actions = found.matches.is_empty() && found.incomplete.is_empty() && visitor.caller.may(Role::Operate);
     let actions = if may_have_actions { history::read(&service, &request, &found.searched).await? } else { None };
     Ok(match found.matches.as_slice() {
@@ -76,7 +76,7 @@ async fn search<'k>(
 ) -> Result<FoundRecords<'k>, Problem> {
     visitor.caller.needs(Role::Use)?;
     let deadline = service.deadline_of(request)?;
-    let _permit = service.lists.acquire(request, deadline).await?;
+    let _permit = service.list_limit.acquire(request, deadline).await?;
     find_records(service, &visitor.caller, wanted, deadline).await
 }
 
@@ -104,7 +104,7 @@ pub fn error_page(
 ) -> HttpResponse {
     let content = html! {
         h1 { "Find a key" }
-        (layout::address(&fields.link()))
+        (layout::reload_url(&fields.link()))
         @if let Some(notice) = notice { (notice) }
         p.notice.bad role="alert" { (sanitize(&problem.detail)) }
         (search_form(service, visitor, fields))
@@ -120,9 +120,9 @@ async fn render_lookup(
     notice: Option<&Markup>,
 ) -> Result<Markup, Problem> {
     let body = LookupRequest { key: fields.key.to_owned(), group: fields.group() };
-    let opened = TopicCall::new(service, visitor.caller.clone(), Role::Use, fields.topic, body).await?;
-    let FoundKey { key, group, tiers: lookup } = look_up(service, request, &opened).await?;
-    let record = opened.policy.scope(service.store.secret(), &group).digest(&key);
+    let call = TopicCall::new(service, visitor.caller.clone(), Role::Use, fields.topic, body).await?;
+    let FoundKey { key, group, tiers: lookup } = look_up(service, request, &call).await?;
+    let record = call.policy.scope(service.store.secret(), &group).digest(&key);
     let (mut history, mut conflict) = (html! {}, html! {});
     if visitor.caller.may(Role::Operate) {
         history = match history::read(service, request, &[record]).await {
@@ -130,10 +130,10 @@ async fn render_lookup(
             Err(problem) => html! { p.notice.none { "The history is unavailable: " (sanitize(&problem.detail)) } },
         };
         if lookup.home.is_ok() {
-            conflict = open_conflict(service, &opened, key.home(), record).await;
+            conflict = open_conflict(service, &call, key.home(), record).await;
         }
     }
-    let view = View { service, visitor, policy: &opened.policy, key: &key, group: &group, lookup: &lookup, history, conflict };
+    let view = KeyView { service, visitor, policy: &call.policy, key: &key, group: &group, lookup: &lookup, history, conflict };
     Ok(key_content(&view, fields, notice))
 }
 

@@ -1,11 +1,11 @@
-//! The form fields that identify a record.
+//! The form fields that identify a key in the console: its topic, its group and the key itself.
 
 use dedup_client::idempotency::KeyScope;
 
 use super::form::Form;
 use super::links;
 
-/// The record that a form refers to.
+/// The key that a form refers to.
 #[derive(Default)]
 pub struct KeyFields<'a> {
     pub topic: &'a str,

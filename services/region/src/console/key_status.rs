@@ -1,7 +1,8 @@
-//! Describes a key's record in words, and predicts the next verdict with the same rules that decide requests.
+//! Describes a key's record (its stored state) in words, and predicts the next verdict with the same rules that decide requests.
 //!
-//! A record's `ends_ms` is the end of its lease, or the time of its completion or release. `expires_ms` is the end of its retention
-//! window. `home_ms` is the home's current time. The tiers `Warm` and `Cold` are the home's recent rows and its archives of older keys.
+//! A record's `ends_ms` is the end of its lease, or the time of its completion or release. `expires_ms` is the end of its retention window.
+//! `home_ms` is the home's current time. The tiers `Warm` and `Cold` are the home's recent rows and its archives of older keys. A topic in
+//! observe mode returns `first` for every request.
 
 use dedup_core::{
     Consistency, IssuedKeys, Judgement, Key, Keys, Mode, Outcome, Record, RequestTerms, Secret, State, Tier, TopicPolicy, Verdict, judge,
@@ -132,6 +133,8 @@ pub struct Prediction {
 
 /// Predicts the response to a check or claim with a new request id and no fingerprint, without sending one.
 pub fn predict(lookup: &KeyLookup, policy: &TopicPolicy, key: &Key<'_>, secret: &Secret) -> Prediction {
+    // Some topics accept only keys that the service has issued. The `generation` changes when all keys of the topic are forgotten, which
+    // invalidates those issued before.
     let issued = (policy.policies.keys == Keys::Issued).then(|| {
         let prefix = key.as_str().split_once(':').map_or("", |(prefix, _)| prefix);
         IssuedKeys::new(secret, &policy.topic, policy.generation, prefix).expiry(key.as_str())
@@ -171,6 +174,7 @@ fn predict_enforced(lookup: &KeyLookup, policy: &TopicPolicy, first_until_ms: i6
         }
     };
     match home.record.as_deref() {
+        // In an eventually consistent topic, this region's fallback home decides, and `decided_in` is set only if it has the key.
         _ if lookup.is_eventual && home.decided_in.is_none() => Prediction {
             label: Verdict::First.as_str(),
             why: "the topic is eventually consistent, and this region has no record of the key".into(),

@@ -20,7 +20,7 @@ use crate::service::Service;
 const DUMP_BYTES_MAX: usize = 1024;
 
 /// The data for a key's page.
-pub struct View<'a> {
+pub struct KeyView<'a> {
     pub service: &'a Service,
     pub visitor: &'a Visitor,
     pub policy: &'a TopicPolicy,
@@ -29,7 +29,7 @@ pub struct View<'a> {
     pub lookup: &'a KeyLookup,
     /// The key's entries in the audit log, already rendered.
     pub history: Markup,
-    /// The notice about its open conflict, already rendered.
+    /// The notice, already rendered, that two regions have accepted the key. It is empty if there is no unacknowledged conflict.
     pub conflict: Markup,
 }
 
@@ -82,10 +82,10 @@ const HTTP_KEY_FIELDS: [(&str, &str, &str); 4] = [
 const SUGGESTED_TOPICS_MAX: usize = 200;
 
 /// Renders the key's state and the available actions.
-pub fn key_content(view: &View<'_>, fields: &KeyFields<'_>, notice: Option<&Markup>) -> Markup {
+pub fn key_content(view: &KeyView<'_>, fields: &KeyFields<'_>, notice: Option<&Markup>) -> Markup {
     let prediction = predict(view.lookup, view.policy, view.key, view.service.store.secret());
     html! {
-        (layout::address(&link(view)))
+        (layout::reload_url(&link(view)))
         @if let Some(notice) = notice { (notice) }
         article.key {
             p.of { (view.policy.topic) @if *view.group != Group::default() { " · group " (sanitize(view.group.as_str())) } }
@@ -97,7 +97,7 @@ pub fn key_content(view: &View<'_>, fields: &KeyFields<'_>, notice: Option<&Mark
                     (view.conflict)
                     (describe(home, view.policy, view.group.as_str(), view.key.as_str()))
                     @if let Some(fallback) = home.decided_in {
-                        p { span.mark.busy { "Provisional" } " " (name(view, fallback)) " decided this instead of the key's home." }
+                        p { span.mark.busy { "Provisional" } " " (home_name(view, fallback)) " decided this instead of the key's home." }
                     }
                 }
                 Err(rejection) => {
@@ -122,14 +122,14 @@ pub fn key_content(view: &View<'_>, fields: &KeyFields<'_>, notice: Option<&Mark
     }
 }
 
-fn name<'a>(view: &View<'a>, home: HomeId) -> &'a str {
+fn home_name<'a>(view: &KeyView<'a>, home: HomeId) -> &'a str {
     &view.service.store.table().get(home).name
 }
 
 /// Describes where a tier stores its data, such as "Redis in eu".
-fn tier_location(view: &View<'_>, tier: Tier) -> String {
+fn tier_location(view: &KeyView<'_>, tier: Tier) -> String {
     let fallback = view.lookup.home.as_ref().ok().and_then(|home| home.decided_in);
-    let home = name(view, fallback.unwrap_or(view.key.home()));
+    let home = home_name(view, fallback.unwrap_or(view.key.home()));
     match tier {
         Tier::Local => format!("memory on {}", view.service.instance),
         Tier::Hot => format!("Redis in {}", view.service.region),
@@ -138,8 +138,8 @@ fn tier_location(view: &View<'_>, tier: Tier) -> String {
     }
 }
 
-/// Renders whether each tier has the key, and whether a cached entry is valid.
-fn tiers(view: &View<'_>) -> Markup {
+/// Renders whether each tier has the key, and whether a cached entry is valid (the state `believed`).
+fn tiers(view: &KeyView<'_>) -> Markup {
     let row = |tier: Tier, mark: &'static str, label: &str, detail: &str| {
         html! {
             tr {
@@ -178,7 +178,7 @@ fn tiers(view: &View<'_>) -> Markup {
 }
 
 /// Renders the stored result as text if it is UTF-8, and otherwise as a hex dump. Its media type is never interpreted.
-fn stored_result(view: &View<'_>, result: &StoredResult, is_requested: bool) -> Markup {
+fn stored_result(view: &KeyView<'_>, result: &StoredResult, is_requested: bool) -> Markup {
     html! {
         section #result {
             h2 { "Stored result" }
@@ -210,13 +210,14 @@ fn stored_result(view: &View<'_>, result: &StoredResult, is_requested: bool) -> 
     }
 }
 
-/// Renders a button for each action that applies to the record. Each leads to a confirmation page.
-fn actions(view: &View<'_>) -> Markup {
+/// Renders a button for each action that applies to the key's record (its stored state). Each leads to a confirmation page.
+fn actions(view: &KeyView<'_>) -> Markup {
     let record = view.lookup.home.as_ref().ok().and_then(|home| Some((home.record.as_deref()?, home.home_ms)));
     let Some((record, now)) = record.filter(|(record, now)| !is_expired(record, *now) && view.visitor.caller.may(Role::Operate)) else {
         return html! {};
     };
     let state = state_now(record, view.policy.rules(), now);
+    // While a claim is in progress, `ends_ms` is the end of its lease.
     let is_running = record.state == State::InProgress && now < record.ends_ms;
     let kinds: &[ActionKind] = match record.state {
         _ if matches!(state, "in_doubt" | "exhausted") => &[ActionKind::Resolve],
@@ -235,7 +236,7 @@ fn actions(view: &View<'_>) -> Markup {
     }
 }
 
-fn key_inputs(view: &View<'_>) -> Markup {
+fn key_inputs(view: &KeyView<'_>) -> Markup {
     hidden_inputs(
         view.visitor,
         &KeyFields { topic: view.policy.topic.as_str(), group: view.group.as_str(), key: view.key.as_str(), with_result: false },
@@ -265,7 +266,7 @@ pub fn key_link(visitor: &Visitor, topic: &str, group: &str, key: Option<&str>) 
     }
 }
 
-fn details(view: &View<'_>) -> Markup {
+fn details(view: &KeyView<'_>) -> Markup {
     let digest = view.policy.scope(view.service.store.secret(), view.group).digest(view.key);
     let record = view.lookup.home.as_ref().ok().filter(|home| !is_archived(home)).and_then(|home| home.record.as_ref());
     html! {
@@ -285,6 +286,6 @@ fn details(view: &View<'_>) -> Markup {
     }
 }
 
-fn link(view: &View<'_>) -> String {
+fn link(view: &KeyView<'_>) -> String {
     links::key(view.policy.topic.as_str(), view.group.as_str(), view.key.as_str())
 }

@@ -66,20 +66,21 @@ impl Tab {
 }
 
 /// Returns `address` if its path is a tab's, without a trailing slash. The result is a safe redirect target.
-pub fn own_address(address: &str) -> Option<String> {
+pub fn tab_url(address: &str) -> Option<String> {
     let (path, query) = address.split_once('?').unwrap_or((address, ""));
     let path = Tab::ALL.into_iter().map(Tab::path).find(|own| *own == path.trim_end_matches('/'))?;
     let pairs = query::pairs(query).unwrap_or_default();
     Some(with_query(path, pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()))))
 }
 
-/// Marks the outcome of a form. The script keeps it for a reload and for Back, so that the browser never submits the form again.
-pub fn outcome(content: &Markup) -> Markup {
+/// Marks the outcome of a submitted form. `console.js` saves it in the browser's history and shows it after a reload or Back, so that the
+/// browser never submits the form again.
+pub fn form_outcome(content: &Markup) -> Markup {
     html! { div data-outcome { (content) } }
 }
 
-/// Names the address under which the browser can open the response to a form again.
-pub fn address(link: &str) -> Markup {
+/// Gives the response to a form a URL, which `console.js` puts in the address bar so that a reload opens it.
+pub fn reload_url(link: &str) -> Markup {
     html! { span hidden data-address=(link) {} }
 }
 
@@ -150,19 +151,19 @@ fn head(title: &str, location: &str, is_live: bool) -> Markup {
 
 /// Returns a 200 response with this markup.
 pub fn ok(page: Markup) -> HttpResponse {
-    part(page.into_string().into())
+    ok_html(page.into_string().into())
 }
 
 /// Returns a 200 response with HTML that is already rendered.
-pub fn part(html: Bytes) -> HttpResponse {
+pub fn ok_html(html: Bytes) -> HttpResponse {
     let mut response = HttpResponse::Ok().content_type(HTML).body(html);
     add_security_headers(response.headers_mut());
     response
 }
 
 /// Returns a 200 response with JSON for a script.
-pub fn data(figures: &Value) -> HttpResponse {
-    let mut response = HttpResponse::Ok().content_type("application/json").body(figures.to_string());
+pub fn ok_json(json: &Value) -> HttpResponse {
+    let mut response = HttpResponse::Ok().content_type("application/json").body(json.to_string());
     add_security_headers(response.headers_mut());
     response
 }

@@ -26,7 +26,7 @@ pub fn with_changes(path: &str, params: &Params, changes: &[(&str, &str)]) -> St
     with_query(path, kept.chain(changes.iter().copied()))
 }
 
-/// Returns the overview of one topic, or of all, in one region, or in all.
+/// Returns the address of the overview. An empty `topic` or `region` means all.
 pub fn overview(topic: &str, region: &str) -> String {
     with_query("/console", [("topic", topic), ("region", region)])
 }

@@ -1,4 +1,5 @@
-//! The pages for state machines and for an entity's history.
+//! The console's pages for state machines and for an entity's history. An entity is one object, such as an order, whose state a machine
+//! tracks by applying events.
 
 use std::time::Instant;
 
@@ -46,7 +47,7 @@ pub async fn entity(request: HttpRequest, payload: Payload, service: Data<Servic
     let found = find_entity(&service, &request, &visitor, machine, key).await;
     let all = list_machines(&service, &request, &visitor.caller).await?;
     let content = html! {
-        (layout::address(&links::entity(machine, key)))
+        (layout::reload_url(&links::entity(machine, key)))
         @match &found {
             Ok(entity) => (entity_history(entity, machine, all.machines.iter().find(|known| known.machine == machine))),
             Err(problem) => p.notice.bad role="alert" { (sanitize(&problem.detail)) },
@@ -74,7 +75,7 @@ async fn find_entity(
 }
 
 fn search_form(service: &Service, visitor: &Visitor, all: &MachinesResponse, machine: &str, entity: &str) -> Markup {
-    // The entities of a pinned machine have no region prefix.
+    // A machine with a `pinned_region` stores all entities there, so their names have no region prefix.
     let example =
         |known: &MachineResponse| if known.pinned_region.is_some() { "order-1".to_owned() } else { format!("{}:order-1", service.region) };
     let selected = all.machines.iter().find(|known| known.machine == machine).or(all.machines.first());

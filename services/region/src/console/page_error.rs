@@ -55,7 +55,7 @@ impl PageError {
 
 /// Returns the page to open after a sign-in: the requested one, with its filters, or else the overview.
 pub fn next_page(requested: &str) -> String {
-    layout::own_address(requested).unwrap_or_else(|| "/console".to_owned())
+    layout::tab_url(requested).unwrap_or_else(|| "/console".to_owned())
 }
 
 /// Adds a query parameter without a value. [`next_page`] drops it again.
@@ -101,7 +101,7 @@ pub fn with_status_of(problem: &Problem, page: Markup) -> HttpResponse {
 
 /// Handles an unknown path. A page's path with a trailing slash leads to that page.
 pub async fn not_found(request: HttpRequest) -> Result<HttpResponse, PageError> {
-    let page = layout::own_address(&format!("{}?{}", request.path(), request.query_string()));
+    let page = layout::tab_url(&format!("{}?{}", request.path(), request.query_string()));
     Ok(layout::see_other(&page.ok_or_else(|| Problem::new(Code::NotFound, "The console has no such page."))?))
 }
 

@@ -1,4 +1,4 @@
-//! The topics that a page covers.
+//! Determines which topics a console page may show, and renders the filter by topic.
 
 use dedup_core::Topic;
 use maud::{Markup, html};
@@ -8,9 +8,10 @@ use crate::http::problem::{Code, Problem};
 use crate::service::Service;
 use crate::telemetry::metrics::OTHER_TOPICS;
 
-/// Like [`Service::scope`], but rejects a topic that has never existed, because its empty page would look like good news.
+/// Like [`Service::visible_topics`], but rejects a topic that has never existed, because its empty page would suggest that all is well.
 pub async fn scope(service: &Service, visitor: &Visitor, requested: Option<&str>) -> Result<Option<Vec<String>>, Problem> {
-    let scope = service.scope(&visitor.caller, requested)?;
+    let scope = service.visible_topics(&visitor.caller, requested)?;
+    // `OTHER_TOPICS` is not a topic, but the name under which the statistics sum the topics beyond their limit.
     let Some(topic) = requested.filter(|name| *name != OTHER_TOPICS).and_then(|name| Topic::from_stored(name).ok()) else {
         return Ok(scope);
     };

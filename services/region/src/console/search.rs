@@ -1,4 +1,5 @@
-//! The result of searching for a key without its topic or group.
+//! Renders the results of searching for a key without its topic or group. Each match is a record: the key's stored state in one topic and
+//! group.
 
 use maud::{Markup, html};
 
@@ -11,7 +12,7 @@ use super::visitor::Visitor;
 use crate::api::{FoundRecord, FoundRecords};
 use crate::wire::AuditResponse;
 
-/// `actions` has the key's entries in the audit log, if it has no record and the visitor may read them.
+/// Renders the matches. `actions` has the key's entries in the audit log, if it has no record and the visitor may read them.
 pub fn matches(visitor: &Visitor, key: &str, found: &FoundRecords<'_>, actions: Option<&AuditResponse>) -> Markup {
     html! {
         h1 { bdi { (sanitize(key)) } }

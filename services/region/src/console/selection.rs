@@ -1,4 +1,5 @@
-//! Resolves the keys that an operator has selected in the list of claims.
+//! Resolves the keys that an operator has selected in the list of claims: sets their outcome, or allows a retry. Only held keys, which are
+//! in doubt or out of attempts, can be selected.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -36,7 +37,8 @@ const FORM_BYTES_MAX: usize = 2 << 20;
 struct Selected<'a> {
     record: &'a str,
     fence: &'a str,
-    /// The key's text for the list of results. The form carries it, because the home no longer has it once the claim is completed.
+    /// The key, shortened, for the list of results. The form carries it, because a home usually keeps only the key's hash once the claim is
+    /// completed.
     label: &'a str,
 }
 
@@ -113,11 +115,11 @@ async fn resolve_batch(
     let item =
         |claim: &Selected<'_>| ResolveItem { record: Some(claim.record.into()), fence: Some(claim.fence.into()), ..ResolveItem::default() };
     let keys = HeldKeys { r#as, reason: reason.to_owned(), group: None, dry_run: false, items: batch.iter().map(item).map(Ok).collect() };
-    let opened = TopicCall::new(service, visitor.caller.clone(), Role::Operate, topic, keys).await?;
+    let call = TopicCall::new(service, visitor.caller.clone(), Role::Operate, topic, keys).await?;
     // After a double click, the first request still has the keys locked. The fences make a retry safe.
     let last_try = Instant::now() + service.deadline / 2;
     loop {
-        let results = resolve_held(service, &opened).await?;
+        let results = resolve_held(service, &call).await?;
         if Instant::now() >= last_try || !results.iter().any(|result| result.as_ref().is_err_and(|problem| problem.code == Code::KeyBusy)) {
             return Ok(results);
         }

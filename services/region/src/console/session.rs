@@ -20,7 +20,7 @@ use super::page_error::{PageError, SIGNED_IN, next_page, with_marker};
 use super::visitor::Visitor;
 use crate::auth::Caller;
 use crate::auth::host_check::is_loopback;
-use crate::auth::quota::Kind;
+use crate::auth::quota::QuotaKind;
 use crate::http::problem::Problem;
 use crate::service::{Service, admit};
 
@@ -31,17 +31,17 @@ const SESSION_SECONDS: u64 = 12 * 3600;
 /// Identifies the visitor and applies its quota, as REST does. Without a valid session, returns the sign-in page.
 pub async fn authenticate(request: &HttpRequest, service: &Service) -> Result<Visitor, PageError> {
     let visitor = identify(request, service).await?;
-    Ok(Visitor { caller: admit(request, visitor.caller, Kind::Decide)?, ..visitor })
+    Ok(Visitor { caller: admit(request, visitor.caller, QuotaKind::Decide)?, ..visitor })
 }
 
 async fn identify(request: &HttpRequest, service: &Service) -> Result<Visitor, PageError> {
     let secret = service.store.secret();
-    if let Some(caller) = service.live.load().callers.anonymous() {
+    if let Some(caller) = service.live_config.load().callers.anonymous() {
         return Ok(Visitor { caller, signed_in: false, csrf_token: csrf_token(secret, "") });
     }
     let cookie = cookie(request);
     match cookie.and_then(|text| verify_cookie(text, secret, service)) {
-        // Look up sign-outs by the signature. The whole cookie would not do: with a leading zero in `expires_at`, it is still valid.
+        // Look up sign-outs by the signature, not by the whole cookie: a cookie with a leading zero added to `expires_at` is still valid.
         Some((caller, mac)) if !service.store.admin().session_has_ended(mac).await => {
             Ok(Visitor { caller, signed_in: true, csrf_token: csrf_token(secret, cookie.unwrap_or_default()) })
         }
@@ -59,7 +59,7 @@ fn verify_cookie<'c>(text: &'c str, secret: &Secret, service: &Service) -> Optio
     let (expires_at, rest) = text.split_once('.')?;
     let (subject, mac) = rest.rsplit_once('.')?;
     let expires_at: u64 = expires_at.parse().ok()?;
-    let caller = service.live.load().callers.named(subject.split_once('~').map_or(subject, |(name, _)| name))?;
+    let caller = service.live_config.load().callers.named(subject.split_once('~').map_or(subject, |(name, _)| name))?;
     let matches_signature =
         |token: &TokenDigest| bool::from(signature(secret, expires_at, subject, token.as_bytes()).as_bytes().ct_eq(mac.as_bytes()));
     (caller.tokens().iter().any(matches_signature) && unix_seconds() < expires_at).then_some((caller, mac))
@@ -83,10 +83,10 @@ pub async fn form(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
 pub async fn sign_in(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, PageError> {
     let form = Form::read(&request, payload).await?;
     let token: [u8; 32] = Sha256::digest(form.get("token").trim().as_bytes()).into();
-    let Some(caller) = service.live.load().callers.with_digest(&token) else {
+    let Some(caller) = service.live_config.load().callers.with_digest(&token) else {
         return Err(PageError::sign_in_again(form.get("next"), "Invalid token."));
     };
-    let caller = admit(&request, caller, Kind::Decide)?;
+    let caller = admit(&request, caller, QuotaKind::Decide)?;
     let name = caller.name();
     tracing::info!(caller = %name, "signed in to the console");
     let expires_at = unix_seconds() + SESSION_SECONDS;

@@ -17,7 +17,7 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
     let visitor = authenticate(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
     let deadline = service.deadline_of(&request)?;
-    let permit = service.lists.acquire(&request, deadline).await?;
+    let permit = service.list_limit.acquire(&request, deadline).await?;
     let homes = service.store.homes().segments(deadline).await;
     drop(permit);
     let content = html! {
@@ -80,7 +80,7 @@ fn timeline(found: &[(SegmentInfo, bool)]) -> Markup {
                             }
                         }
                         td.n {
-                            // A segment's keys are first counted for its filter.
+                            // A segment's keys are only counted exactly when its Bloom filter is built.
                             @let is_estimate = segment.location > 0 && segment.filter_id.is_none() && segment.keys > Some(0);
                             @if is_estimate { "about " }
                             (segment.keys.map_or_else(|| "–".into(), |keys| grouped(u64::try_from(keys).unwrap_or(0))))

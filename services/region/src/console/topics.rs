@@ -19,13 +19,13 @@ use super::visitor::Visitor;
 use crate::http::query::Params;
 use crate::service::Service;
 use crate::stats::READ_TIMEOUT;
-use crate::stats::ages::Ages;
+use crate::stats::ages::DuplicateAges;
 
 pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, PageError> {
     let visitor = authenticate(&request, &service).await?;
     visitor.caller.needs(Role::Use)?;
     let params = Params::read_known(&request, &["topic"])?;
-    let _permit = service.lists.acquire(&request, service.deadline_of(&request)?).await?;
+    let _permit = service.list_limit.acquire(&request, service.deadline_of(&request)?).await?;
     let mut topics = service.store.topics().list().await;
     topics.retain(|(policy, _)| policy.topic.machine().is_none() && visitor.caller.may_use(&policy.topic));
     let content = match params.get("topic") {
@@ -45,7 +45,7 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
         },
         Some(name) => {
             let (policy, versions) = topics.iter().find(|(policy, _)| policy.topic.as_str() == name).ok_or_else(|| no_such_topic(name))?;
-            let ages = Ages::read(&service, name, Instant::now() + READ_TIMEOUT).await;
+            let ages = DuplicateAges::read(&service, name, Instant::now() + READ_TIMEOUT).await;
             topic_page(&service, &visitor, policy, versions, &ages)
         }
     };
@@ -57,7 +57,7 @@ fn unreachable_homes(service: &Service) -> Markup {
     html! { @if !homes.is_empty() { p.notice.none { "The settings in " (homes.join(", ")) " are unknown, because that home is unreachable." } } }
 }
 
-/// Marks a topic of which a reachable home has an older version.
+/// Renders a badge if a reachable home has an older version of the topic's policy.
 fn outdated_homes(service: &Service, policy: &TopicPolicy, versions: &[(String, i64)]) -> Markup {
     let homes = versions.iter().zip(service.store.homes().health());
     let behind: Vec<String> =
@@ -88,7 +88,7 @@ fn row(service: &Service, policy: &TopicPolicy, versions: &[(String, i64)]) -> M
     }
 }
 
-fn topic_page(service: &Service, visitor: &Visitor, policy: &TopicPolicy, versions: &[(String, i64)], ages: &Ages) -> Markup {
+fn topic_page(service: &Service, visitor: &Visitor, policy: &TopicPolicy, versions: &[(String, i64)], ages: &DuplicateAges) -> Markup {
     let name = policy.topic.as_str();
     html! {
         div.head {
@@ -160,7 +160,7 @@ fn settings(policy: &TopicPolicy) -> [(&'static str, String, &'static str); 13] 
 }
 
 /// Renders how many duplicates each shorter window would have missed.
-fn late_duplicates(window: Window, ages: &Ages) -> Markup {
+fn late_duplicates(window: Window, ages: &DuplicateAges) -> Markup {
     // A partial count could suggest a window that lets duplicates through.
     if !ages.unknown.is_empty() {
         return html! { p { span.mark.none { "Unknown" } " for " (ages.unknown.join("; ")) } };

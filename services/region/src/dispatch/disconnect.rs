@@ -1,5 +1,5 @@
-//! Releases a claim that is granted after its caller has disconnected. The caller is a waiter: it sent `wait_ms`, so the handler
-//! polls the store while another consumer has the key.
+//! Releases a claim that is granted (gets `first`) after its caller has disconnected. The caller is a waiter: it sent `wait_ms`, so the
+//! handler polls the store while another consumer has the key.
 //!
 //! Polling stops once a disconnect is detected, but a poll in flight can still be granted the key, and the handler can be dropped
 //! with its connection. Each poll therefore runs in its own task, and a grant that the handler does not receive is released at once.
@@ -55,7 +55,7 @@ pub async fn poll(
     guard.decision.take()
 }
 
-/// Carries a decision to the handler. If it is dropped while it holds a grant, it releases the claim.
+/// Carries the store's decision to the handler. If it is dropped while it holds a grant, it releases the claim.
 struct ReleaseGuard {
     decision: Option<Result<Decision, Rejection>>,
     home: HomeId,

@@ -3,7 +3,7 @@
 //! When the poller sees a change, the other waiters wake up and send their own requests: each needs its own verdict, and only one
 //! can be the next owner. When the poller returns, times out or disconnects, the next waiter takes over. Each waiter watches its
 //! own connection, so that it leaves the queue after a disconnect even if it never becomes the poller.
-//! [`crate::dispatch::disconnect`] releases a grant that arrives after a disconnect.
+//! [`crate::dispatch::disconnect`] releases a claim that gets `first` after a disconnect.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -24,8 +24,8 @@ const WAIT_MIN: Duration = Duration::from_millis(5);
 
 /// The waiting claims of this instance.
 #[derive(Default)]
-pub struct Waiting {
-    /// Each key's queue and its number of waiters.
+pub struct WaitingClaims {
+    /// Each key's queue and its number of waiters, by the digest (hash) of the topic, group and key.
     queues: Mutex<HashMap<Digest, (Arc<WaitQueue>, usize)>>,
     shutdown: CancellationToken,
 }
@@ -42,7 +42,7 @@ struct WaitQueue {
 
 /// Membership of a queue. Dropping the last waiter removes the queue.
 struct Waiter<'a> {
-    waiting: &'a Waiting,
+    waiting: &'a WaitingClaims,
     digest: Digest,
     queue: Arc<WaitQueue>,
 }
@@ -58,7 +58,7 @@ impl Drop for Waiter<'_> {
     }
 }
 
-impl Waiting {
+impl WaitingClaims {
     /// Ends all current and future waits, so that they do not delay the shutdown.
     pub fn shut_down(&self) {
         self.shutdown.cancel();
@@ -137,7 +137,7 @@ impl WaitQueue {
         mut poll: impl AsyncFnMut() -> Option<Result<Decision, Rejection>>,
     ) -> Result<Decision, Rejection> {
         loop {
-            // Poll no later than the lease expires, because a waiter can then take over.
+            // Poll no later than the lease expires (`ends_ms`), because a waiter can then take over. `at_ms` is the decision's time.
             let lease = Duration::from_millis(u64::try_from(decision.record.ends_ms - decision.at_ms).unwrap_or(0)).max(WAIT_MIN);
             let pause = POLL_INTERVAL.min(lease).saturating_sub(last_poll.elapsed()).min(remaining(until));
             let is_shutdown = tokio::select! {

@@ -23,12 +23,12 @@ const RETRY_MS: u64 = 1000;
 
 /// The total size of the large responses in memory, and its limit.
 #[derive(Debug)]
-pub struct Unsent {
+pub struct UnsentResponses {
     bytes: AtomicUsize,
     max: usize,
 }
 
-impl Unsent {
+impl UnsentResponses {
     pub fn new(max: usize) -> Self {
         Self { bytes: AtomicUsize::new(0), max }
     }
@@ -106,7 +106,7 @@ pub fn overloaded() -> Problem {
 /// Reserved memory, which is released on drop.
 #[derive(Debug)]
 pub struct Reservation {
-    unsent: Arc<Unsent>,
+    unsent: Arc<UnsentResponses>,
     bytes: usize,
 }
 
@@ -148,7 +148,7 @@ mod tests {
 
     #[tokio::test]
     async fn memory_is_reserved_and_released() {
-        let unsent = Arc::new(Unsent::new(100));
+        let unsent = Arc::new(UnsentResponses::new(100));
         let large = unsent.reserve(1_000).expect("nothing else is reserved");
         assert!(unsent.reserve(1).is_none());
         drop(large);

@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::http::body_memory::{self, SMALL_BODY_BYTES};
-use crate::http::counted::Counted;
+use crate::http::counted::CountedArray;
 use crate::http::problem::{Code, Problem};
 
 /// The error messages of `serde_json` for an unpaired UTF-16 surrogate.
@@ -119,12 +119,12 @@ pub fn parse<'a, T: Deserialize<'a>>(text: &'a [u8], depth_max: usize) -> Result
 /// Parses the items of a batch. An invalid item gets its own problem. Fails if `items` is not an array, too long or too deep.
 pub fn parse_items<'a, T: Deserialize<'a>>(items: &'a RawValue, limits: &Limits) -> Result<Vec<Result<T, Problem>>, Problem> {
     let text = items.get();
-    if let Ok(all) = serde_json::from_str::<Counted<Object<T>>>(text) {
+    if let Ok(all) = serde_json::from_str::<CountedArray<Object<T>>>(text) {
         check_count(all.count, limits)?;
         return Ok(all.elements.into_iter().map(|object| Ok(object.0)).collect());
     }
     check_depth(text.as_bytes(), limits.json_depth.saturating_sub(1))?;
-    let raw: Counted<&'a RawValue> = serde_json::from_str(text).map_err(|_| Problem::field("/items", "must be an array"))?;
+    let raw: CountedArray<&'a RawValue> = serde_json::from_str(text).map_err(|_| Problem::field("/items", "must be an array"))?;
     check_count(raw.count, limits)?;
     Ok(raw.elements.into_iter().map(|item| parse(item.get().as_bytes(), limits.json_depth)).collect())
 }

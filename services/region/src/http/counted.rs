@@ -9,16 +9,16 @@ use serde::{Deserialize, Deserializer};
 /// The most elements that are parsed. No setting lets a request have more.
 const ELEMENTS_MAX: usize = 1000;
 
-/// An array whose surplus elements were only counted. The caller must check [`Counted::count`] against its limit.
+/// An array whose surplus elements were only counted. The caller must check [`CountedArray::count`] against its limit.
 #[derive(Debug)]
-pub struct Counted<T> {
-    /// The first elements, which are all of them if the count is within a limit.
+pub struct CountedArray<T> {
+    /// At most [`ELEMENTS_MAX`] elements. None are missing if `count` is within the caller's limit.
     pub elements: Vec<T>,
     /// The length of the array.
     pub count: usize,
 }
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Counted<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for CountedArray<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_seq(CountingVisitor(PhantomData))
     }
@@ -27,24 +27,24 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Counted<T> {
 struct CountingVisitor<T>(PhantomData<T>);
 
 impl<'de, T: Deserialize<'de>> Visitor<'de> for CountingVisitor<T> {
-    type Value = Counted<T>;
+    type Value = CountedArray<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a sequence")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Counted<T>, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<CountedArray<T>, A::Error> {
         let mut elements = Vec::new();
         while elements.len() < ELEMENTS_MAX {
             match array.next_element()? {
                 Some(element) => elements.push(element),
-                None => return Ok(Counted { count: elements.len(), elements }),
+                None => return Ok(CountedArray { count: elements.len(), elements }),
             }
         }
         let mut count = elements.len();
         while array.next_element::<IgnoredAny>()?.is_some() {
             count += 1;
         }
-        Ok(Counted { elements, count })
+        Ok(CountedArray { elements, count })
     }
 }

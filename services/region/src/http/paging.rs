@@ -156,7 +156,7 @@ pub async fn newest_page<'t, T: Entry>(
             *position = position.parse().unwrap_or(i64::MAX).min(entry.id()).to_string();
         }
     }
-    // Omit entries without a topic: `dedup raise-epoch`, which concerns a whole home, writes them to the audit log.
+    // Omit entries without a topic. The audit log has them for `dedup raise-epoch`, a maintenance command that affects a whole home.
     entries.retain(|(_, entry)| !entry.topic().is_empty());
     Ok(Page { entries, next_cursor: more.then(|| cursor.to_text()), incomplete: cursor.skipped })
 }

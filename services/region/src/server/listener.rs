@@ -13,7 +13,7 @@ use futures_util::future::{Either, ready};
 
 use super::error::ServeError;
 use super::middleware::RequestState;
-use super::routes::{documents, meta, routes};
+use super::routes::{documents, health_and_metrics, routes};
 use crate::api;
 use crate::auth::certificate;
 use crate::auth::host_check::HostCheck;
@@ -22,52 +22,52 @@ use crate::http::connections::SPARE_CONNECTIONS;
 use crate::service::Service;
 
 /// A server that has not been started yet.
-pub struct Bound {
+pub struct BoundServer {
     pub server: Server,
     pub addr: SocketAddr,
     /// A duplicate of its listening socket, which keeps the port open until it is dropped.
     pub socket: TcpListener,
 }
 
-/// Binds `addr` and builds a server for the `served` routes. The admin listener has [`Paths::Meta`]: health, metrics and the console.
+/// Binds `addr` and builds a server for the `served` routes.
 pub fn bind(
     config: &Config,
     service: &Data<Service>,
     console: &Data<Console>,
     addr: SocketAddr,
-    served: Paths,
+    served: RouteSet,
     tls: Option<&Arc<Certificates>>,
-) -> Result<Bound, ServeError> {
+) -> Result<BoundServer, ServeError> {
     let listener = TcpListener::bind(addr).map_err(|source| ServeError::Listen { addr, source })?;
     let (bound, socket) = (listener.local_addr()?, listener.try_clone()?);
     let workers = match (served, config.process.http_workers) {
-        (Paths::Meta, _) => 1,
+        (RouteSet::Admin, _) => 1,
         (_, 0) => std::thread::available_parallelism().map_or(2, usize::from),
         (_, n) => n,
     };
     let data = service.clone();
     let console = console.clone();
     let connections = Arc::clone(&service.connections);
-    let connections_max = SPARE_CONNECTIONS + if served == Paths::Meta { 0 } else { connections.max() };
+    let connections_max = SPARE_CONNECTIONS + if served == RouteSet::Admin { 0 } else { connections.max() };
     let auth_disabled = !config.requires_authentication();
     // The console can change data, so without authentication it is served only on loopback.
-    let has_console = served != Paths::Api && (!auth_disabled || addr.ip().is_loopback());
-    if served == Paths::Meta && !has_console {
+    let has_console = served != RouteSet::Api && (!auth_disabled || addr.ip().is_loopback());
+    if served == RouteSet::Admin && !has_console {
         tracing::info!("console disabled: admin_listen is not a loopback address and no callers are configured");
     }
     // The admin listener's other routes are read-only, and must work under any host name.
-    let checked_prefix = if served == Paths::Meta { "/console" } else { "/" };
+    let checked_prefix = if served == RouteSet::Admin { "/console" } else { "/" };
     let host_check = HostCheck::new(auth_disabled, checked_prefix, &config.process.allowed_hosts, &config.process.allowed_origins);
     let server = HttpServer::new(move || {
         // The router tries each route in turn, so the busiest come first.
         let paths = |c: &mut ServiceConfig| {
-            if served != Paths::Meta {
+            if served != RouteSet::Admin {
                 routes(c);
             }
-            if served != Paths::Api {
-                meta(c);
+            if served != RouteSet::Api {
+                health_and_metrics(c);
             }
-            if served != Paths::Meta || has_console {
+            if served != RouteSet::Admin || has_console {
                 documents(c);
             }
             if has_console {
@@ -103,13 +103,13 @@ pub fn bind(
         Some(certificates) => server.listen_rustls_0_23(listener, certificates.server_config())?,
         None => server.listen(listener)?,
     };
-    Ok(Bound { server: server.run(), addr: bound, socket })
+    Ok(BoundServer { server: server.run(), addr: bound, socket })
 }
 
-/// The routes that a listener serves: the REST API (`Api`), the admin routes (`Meta`: health, metrics and console), or both.
+/// The routes that a listener serves: the REST API, the admin routes (health, metrics and console), or both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Paths {
+pub enum RouteSet {
     Api,
-    Meta,
+    Admin,
     Both,
 }

@@ -50,12 +50,12 @@ impl RequestState {
             response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
         }
         if let (true, Ok(response)) = (self.is_api, &result) {
-            service.decisions.responded(response.status().as_u16());
+            service.decision_metrics.count_response(response.status().as_u16());
         }
         if let Ok(response) = &result
             && !response.status().is_success()
         {
-            rejections::record(&service.edge, response);
+            rejections::record(&service.edge_metrics, response);
         }
         result
     }

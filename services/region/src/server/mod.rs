@@ -23,7 +23,7 @@ use dedup_store::watched;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use self::listener::{Bound, Paths, bind};
+use self::listener::{BoundServer, RouteSet, bind};
 use self::setup::{build, read_membership};
 use crate::service::Service;
 use crate::telemetry::metrics::watch_certificate;
@@ -65,9 +65,9 @@ async fn run(config: Config, reread: Reread, ready_file: Option<PathBuf>, state_
 
     let tls = config.tls.as_ref().map(Certificates::read).transpose()?;
     let admin_tls = tls.as_ref().filter(|_| config.tls.as_ref().is_some_and(|tls| tls.admin));
-    let admin = config.process.admin_listen.map(|addr| bind(&config, &service, &console, addr, Paths::Meta, admin_tls)).transpose()?;
-    let paths = if admin.is_some() { Paths::Api } else { Paths::Both };
-    let Bound { server, addr, socket } = bind(&config, &service, &console, config.process.listen, paths, tls.as_ref())?;
+    let admin = config.process.admin_listen.map(|addr| bind(&config, &service, &console, addr, RouteSet::Admin, admin_tls)).transpose()?;
+    let paths = if admin.is_some() { RouteSet::Api } else { RouteSet::Both };
+    let BoundServer { server, addr, socket } = bind(&config, &service, &console, config.process.listen, paths, tls.as_ref())?;
     let addrs = (addr, admin.as_ref().map(|admin| admin.addr));
     if let Some(file) = ready_file {
         write_ready(&file, &addrs)?;
@@ -90,7 +90,7 @@ async fn run(config: Config, reread: Reread, ready_file: Option<PathBuf>, state_
     });
     let handle = server.handle();
     watched::spawn("drain", drain_on_stop(service.clone(), stop.clone(), handle, socket, config.process.clone()));
-    let admin = admin.map(|Bound { server, .. }| (server.handle(), watched::spawn_call("admin", server)));
+    let admin = admin.map(|BoundServer { server, .. }| (server.handle(), watched::spawn_call("admin", server)));
     server.await?;
     if let Some((handle, running)) = admin {
         // The admin listener stops last, so that readiness checks get a response until the end.
@@ -135,13 +135,13 @@ fn write_ready(file: &std::path::Path, addrs: &Addrs) -> Result<(), std::io::Err
     dedup_runtime::whole_file::write(file, &text)
 }
 
-/// Lets requests proceed as soon as every home has been tried once.
+/// Lets requests proceed once the first attempt to connect to each home has finished, successfully or not.
 async fn become_ready(service: Data<Service>) {
     while !service.store.homes().health().iter().all(|home| home.tried) {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let topics = service.store.topics();
-    service.decisions.start_at_zero(&topics.names().iter().filter_map(|name| topics.known(name)).collect::<Vec<_>>());
+    service.decision_metrics.start_at_zero(&topics.names().iter().filter_map(|name| topics.known(name)).collect::<Vec<_>>());
     let _ = service.has_started.set(());
     tracing::info!("ready");
 }

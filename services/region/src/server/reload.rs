@@ -23,7 +23,7 @@ pub async fn on_hangup(mut hangup: Signal, config: Config, reread: Reread, servi
             Ok(newer) => apply(&config, &newer, &service).await.map_err(|error| chain(&error)),
             Err(errors) => Err(errors.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")),
         };
-        service.edge.reloaded(result.is_ok());
+        service.edge_metrics.count_reload(result.is_ok());
         if let Err(why) = result {
             tracing::error!(why, "failed to reload configuration; keeping the current one");
         }
@@ -52,7 +52,7 @@ const KEY_REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// Periodically refreshes the keys of the currently configured issuer.
 pub async fn issuer(service: Data<Service>) {
     loop {
-        let issuer = service.live.load().issuer.clone();
+        let issuer = service.live_config.load().issuer.clone();
         if let Some(issuer) = issuer {
             issuer.refresh().await;
         }
@@ -62,7 +62,7 @@ pub async fn issuer(service: Data<Service>) {
 
 async fn apply(config: &Config, newer: &Config, service: &Service) -> Result<(), reqwest::Error> {
     let mut needs_restart = config.needs_restart(newer);
-    let previous = service.live.load_full();
+    let previous = service.live_config.load_full();
     let mut live = LiveConfig::new(newer, Some(&previous))?;
     // Turning authentication on or off needs a restart, because the listeners and host checks depend on it. Keep the current
     // callers rather than those from startup, so that a token that was revoked in between stays revoked.
@@ -76,7 +76,7 @@ async fn apply(config: &Config, newer: &Config, service: &Service) -> Result<(),
         issuer.prepare().await;
     }
     logs::set_level(&newer.log.level);
-    service.live.store(Arc::new(live));
+    service.live_config.store(Arc::new(live));
     tracing::info!(callers = newer.callers.len(), level = newer.log.level, "configuration reloaded");
     if !needs_restart.is_empty() {
         tracing::warn!(settings = needs_restart.join(", "), "restart required to apply changed settings");

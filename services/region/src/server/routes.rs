@@ -7,7 +7,7 @@ use crate::api;
 use crate::http::problem::{Code, Problem};
 
 /// Registers the health and metrics routes.
-pub fn meta(c: &mut ServiceConfig) {
+pub fn health_and_metrics(c: &mut ServiceConfig) {
     c.route("/healthz", web::get().to(api::healthz))
         .route("/healthz", web::head().to(api::healthz))
         .route("/readyz", web::head().to(api::readyz))

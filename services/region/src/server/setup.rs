@@ -19,15 +19,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::error::ServeError;
 use crate::console::Console;
-use crate::http::backpressure::Unsent;
+use crate::http::backpressure::UnsentResponses;
 use crate::http::connections::Connections;
 use crate::live_config::LiveConfig;
-use crate::service::{Parts, Service};
+use crate::service::{Service, ServiceParts};
 use crate::stats::recorder::Recorder;
-use crate::telemetry::metrics::{Decisions, Edge, Sources, watch_edges, watch_tiers};
+use crate::telemetry::metrics::{DecisionMetrics, EdgeMetrics, GaugeSources, watch_http_load, watch_tiers};
 
-/// File descriptors reserved per home besides its `connections`: for monitoring, operators' requests, reconciling fallback decisions,
-/// overlapping attempts to reconnect, and checks of its other hosts.
+/// File descriptors reserved per home besides its `connections`: for monitoring, operators' requests, delivering verdicts given in its
+/// place during an outage, overlapping attempts to reconnect, and checks of its other hosts.
 const OTHER_CONNECTIONS_PER_HOME: usize = 16;
 /// File descriptors reserved for Redis: enough for a cluster's nodes while a new connection replaces the old one.
 const REDIS_CONNECTIONS: usize = 32;
@@ -48,16 +48,16 @@ pub async fn read_membership(config: &Config, stop: &CancellationToken) -> Resul
     let (target, table) = (target(home)?, config.home_table());
     let id = table.id_of(&home.name).expect("the table has every home");
     loop {
-        let ours = configured.as_ref().map(Secret::id);
+        let configured_secret_id = configured.as_ref().map(Secret::id);
         // A home's "hello" is its identity and settings. A database without the schema has none.
         match dedup_store::fetch_hello(&target).await {
             Ok(hello) => {
                 let problems = match &hello {
                     None => vec![dedup_store::HomeProblem::NotMigrated],
-                    Some(hello) => dedup_store::check_home(hello, &table, id, ours, durability(config, home)),
+                    Some(hello) => dedup_store::check_home(hello, &table, id, configured_secret_id, durability(config, home)),
                 };
-                // Wrong key prefixes are fatal, unless the home is outdated, as after a restore. The instance then starts, and
-                // suspends the home, which decides nothing meanwhile.
+                // Wrong key prefixes are fatal, unless the home is outdated, as after a restore. The instance then starts, but the home
+                // returns no verdicts while it is outdated.
                 if let Some(problem) = problems.first()
                     && !(problems.iter().all(dedup_store::HomeProblem::is_about_prefixes) && is_outdated(config, home).await?)
                 {
@@ -96,16 +96,18 @@ async fn own_deployment(config: &Config, first: Option<&Hello>) -> Result<Option
     Ok(hellos.min_by_key(|hello| !hello.is_copy()).map(|hello| hello.deployment))
 }
 
-/// Whether `home` is behind the other homes' record of its history and prefixes, as after a restore from a backup.
+/// Whether the other homes know of a later state of `home`, or of its key prefixes, than it has, as after a restore from a backup.
 async fn is_outdated(config: &Config, home: &HomeConfig) -> Result<bool, ServeError> {
     let homes = std::iter::once(home).chain(config.homes.iter().filter(|other| other.name != home.name));
     let logins = homes.map(|home| Ok(HomeLogin { name: home.name.clone(), service: target(home)?, owner: None }));
+    // The survey reads each home's state, and merges their maps of which home owns each prefix. A suspension is a reason why a home must
+    // not return verdicts.
     let survey = Survey::read(&logins.collect::<Result<Vec<_>, ServeError>>()?).await;
     let is_behind = |state: &dedup_core::HomeState| state.outdated_prefix(&survey.map).is_some();
     Ok(survey.suspension(&home.name).is_some() || survey.state(&home.name).is_some_and(is_behind))
 }
 
-/// Returns the connection settings for the region's Redis.
+/// Returns the connection settings for the region's Redis, which the store calls the hot tier.
 pub fn hot_settings(redis: &RedisConfig) -> HotSettings {
     let kind = match &redis.sentinel {
         Some(primary) => HotKind::Sentinels { primary: primary.clone(), password: redis.sentinel_password.clone() },
@@ -182,11 +184,12 @@ pub fn build(
         state_dir,
     };
     let store = Store::start(Arc::clone(&table), secret, settings, &store_metrics, stop);
+    // Polls the sizes and counts that the gauges report.
     let figures = Figures::start(store.homes(), hot.clone(), stop);
     let region = config.process.region.clone();
     watch_tiers(
         &meter,
-        &Sources {
+        &GaugeSources {
             region,
             homes: store.homes().clone(),
             fallbacks: store.fallbacks().clone(),
@@ -197,26 +200,26 @@ pub fn build(
             topics_max: config.telemetry.topics_max,
         },
     );
-    let decisions = Decisions::start(&meter, &config.process.region, table, config.telemetry.topics_max);
-    let (counters, failures) = (Arc::clone(&decisions.unrecorded), Arc::clone(&decisions.failures));
+    let decision_metrics = DecisionMetrics::start(&meter, &config.process.region, table, config.telemetry.topics_max);
+    let (counters, failures) = (Arc::clone(&decision_metrics.unrecorded), Arc::clone(&decision_metrics.failures));
     let recorder = Recorder::start(store.clone(), counters, failures, &config.process.region, config.process.instance.clone());
     let console = Console::new(store.table());
     let stalled = Duration::from_millis(config.limits.stalled_ms);
     let home_files: usize = config.homes.iter().map(|home| home.connections + OTHER_CONNECTIONS_PER_HOME).sum();
     let connections = Arc::new(Connections::new(config.limits.open_connections, home_files + REDIS_CONNECTIONS, stalled));
-    let unsent = Arc::new(Unsent::new(config.limits.unsent_bytes));
+    let unsent = Arc::new(UnsentResponses::new(config.limits.unsent_bytes));
     let waiting = Arc::default();
-    watch_edges(&meter, &config.process.region, &connections, &unsent, &waiting);
-    let service = Service::new(Parts {
+    watch_http_load(&meter, &config.process.region, &connections, &unsent, &waiting);
+    let service = Service::new(ServiceParts {
         region: config.process.region.clone(),
         instance: config.process.instance.clone(),
         pin_new_topics: config.pinned_prefix(),
         store,
-        live: ArcSwap::from_pointee(LiveConfig::new(config, None)?),
+        live_config: ArcSwap::from_pointee(LiveConfig::new(config, None)?),
         deadline: Duration::from_millis(config.process.request_deadline_ms),
-        decisions,
+        decision_metrics,
         recorder,
-        edge: Edge::new(&meter, &config.process.region),
+        edge_metrics: EdgeMetrics::new(&meter, &config.process.region),
         metrics,
         metrics_on: config.telemetry.prometheus,
         metrics_open: !config.requires_authentication() || config.process.admin_listen.is_some(),

@@ -1,4 +1,5 @@
-//! The ages of a topic's duplicates in all regions: how long after its key's first request each arrived.
+//! The ages of a topic's duplicates in all regions: how long after its key's first request each arrived. They show which window would have
+//! been long enough.
 
 use std::time::Instant;
 
@@ -11,9 +12,10 @@ use crate::service::Service;
 
 /// The duplicates of the past day.
 #[derive(Default)]
-pub struct Ages {
+pub struct DuplicateAges {
     /// All duplicates, including those without a recorded age.
     pub duplicates: u64,
+    /// A histogram with the bounds `AGE_BOUNDS_SECONDS`, and a last bucket for greater ages.
     by_age: [u64; AGE_BOUNDS_SECONDS.len() + 1],
     /// Why the duplicates of some regions are unknown.
     pub unknown: Vec<String>,
@@ -21,7 +23,7 @@ pub struct Ages {
     pub has_gap: bool,
 }
 
-impl Ages {
+impl DuplicateAges {
     pub async fn read(service: &Service, topic: &str, deadline: Instant) -> Self {
         let (table, homes) = (service.store.table(), service.store.homes());
         let read = async |(id, _)| {
@@ -41,7 +43,7 @@ impl Ages {
         sum
     }
 
-    /// Returns how many duplicates have no recorded age, such as those of SQL callers.
+    /// Returns how many duplicates have no recorded age, such as those of applications that call a home's SQL functions directly.
     pub fn unmeasured(&self) -> u64 {
         self.duplicates.saturating_sub(self.by_age.iter().sum())
     }

@@ -1,4 +1,7 @@
-//! Keeps the counts that the home has not stored yet apart by minute, so that an outage is not booked in the minute of the recovery.
+//! Buffers the request counts that the home has not stored yet. They are kept by minute, so that the requests during an outage are not all
+//! attributed to the minute of the recovery.
+//!
+//! A series is the counts of one topic, home and group. A report is one write of statistics to the home, with one minute's series.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -9,11 +12,11 @@ use dedup_store::NewCounts;
 /// Beyond this many series in all minutes, the two oldest minutes are combined.
 const SERIES_MAX: usize = 100_000;
 
-/// Beyond this many series in one minute, further groups lose their name, so that a home can store the report in time.
+/// Beyond this many series in one minute, further groups are summed without their name, so that a home can store the report in time.
 const MINUTE_SERIES_MAX: usize = 10_000;
 
 /// The counts of one minute, by topic, home and group.
-pub struct Minute {
+pub struct MinuteCounts {
     /// Minutes since 1970.
     number: u64,
     /// When its first counts were taken.
@@ -21,7 +24,7 @@ pub struct Minute {
     series: HashMap<(String, String, Option<String>), NewCounts>,
 }
 
-impl Minute {
+impl MinuteCounts {
     /// Returns the counts for a report. They state their age, because the home's clock may differ from this one.
     pub fn series(&self) -> Vec<NewCounts> {
         let age_ms = u64::try_from(self.began.elapsed().as_millis()).unwrap_or_default();
@@ -49,15 +52,15 @@ impl Minute {
 
 /// The minutes that have not been sent, oldest first.
 #[derive(Default)]
-pub struct Backlog(VecDeque<Minute>);
+pub struct Backlog(VecDeque<MinuteCounts>);
 
 impl Backlog {
-    /// Adds counts that were just taken, in the minute with this number.
+    /// Adds new counts to the minute with this `number`.
     pub fn push(&mut self, number: u64, series: Vec<NewCounts>) {
         if series.is_empty() {
             return;
         }
-        let mut minute = self.0.pop_back_if(|last| last.number == number).unwrap_or_else(|| Minute {
+        let mut minute = self.0.pop_back_if(|last| last.number == number).unwrap_or_else(|| MinuteCounts {
             number,
             began: Instant::now(),
             series: HashMap::new(),
@@ -71,7 +74,7 @@ impl Backlog {
         }
     }
 
-    pub fn pop(&mut self) -> Option<Minute> {
+    pub fn pop(&mut self) -> Option<MinuteCounts> {
         self.0.pop_front()
     }
 

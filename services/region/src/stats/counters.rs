@@ -7,15 +7,16 @@ use std::sync::{Arc, PoisonError, RwLock};
 use dedup_core::{HomeId, HomeTable, Topic};
 use dedup_store::{AGE_BOUNDS_SECONDS, Counts, NewCounts, Statistic};
 
-/// The limit on a topic's groups, as in `dedup.reported_counts`.
+/// The limit on the groups of one topic that are counted by name. The SQL function `dedup.reported_counts` has the same limit.
 pub const GROUPS_MAX: usize = 100;
-/// The limit on pairs of topic and home between two calls of [`Counters::take`]. Further topics are summed under `shared_topic`.
+/// The limit on pairs of topic and home between two calls of [`StatsCounters::take`]. Further topics are summed under `shared_topic`.
 const TOPIC_SERIES_MAX: usize = 10_000;
-/// The limit on the groups of all topics in that time. Further groups lose their name.
+/// The limit on the groups of all topics between two such calls. Further groups are summed under [`OTHER_GROUPS`].
 const ALL_GROUPS_MAX: usize = 5_000;
-/// Stands for the groups beyond the limits. No group has this name.
+/// The name under which the groups beyond the limits are summed. No real group has it.
 const OTHER_GROUPS: &str = "";
 
+/// The counters of one topic, group and home: one for each [`Statistic`], and a histogram of the duplicates' ages.
 #[derive(Default)]
 struct SeriesCounters {
     counts: [AtomicU64; Statistic::COUNT],
@@ -37,39 +38,40 @@ impl GroupCounters {
     }
 }
 
+/// The counts since the previous [`StatsCounters::take`], by topic and group.
 #[derive(Default)]
 struct Unreported {
     topics: HashMap<Topic, HashMap<Box<str>, GroupCounters>>,
-    all_groups: usize,
+    group_count: usize,
 }
 
 /// The counts of all topics.
-pub struct Counters {
+pub struct StatsCounters {
     homes: Arc<HomeTable>,
     shared_topic: Topic,
     unreported: RwLock<Unreported>,
 }
 
-impl Counters {
+impl StatsCounters {
     pub fn new(homes: Arc<HomeTable>, shared_topic: Topic) -> Self {
         Self { homes, shared_topic, unreported: RwLock::default() }
     }
 
-    /// Calls `count` with a group's counters. It runs under the lock, so that [`Counters::take`] misses nothing.
+    /// Calls `count` with a group's counters. It runs under the lock, so that [`StatsCounters::take`] misses nothing.
     pub fn update(&self, topic: &Topic, group: &str, count: impl FnOnce(&GroupCounters)) {
         if let Some(counters) =
             self.unreported.read().unwrap_or_else(PoisonError::into_inner).topics.get(topic).and_then(|all| all.get(group))
         {
             return count(counters);
         }
-        let Unreported { topics, all_groups } = &mut *self.unreported.write().unwrap_or_else(PoisonError::into_inner);
+        let Unreported { topics, group_count } = &mut *self.unreported.write().unwrap_or_else(PoisonError::into_inner);
         let has_room = topics.len() * self.homes.len() < TOPIC_SERIES_MAX;
         let topic = if has_room || topics.contains_key(topic) { topic } else { &self.shared_topic };
         let groups = topics.entry(topic.clone()).or_default();
         let group =
-            if *all_groups < ALL_GROUPS_MAX && groups.len() < GROUPS_MAX || groups.contains_key(group) { group } else { OTHER_GROUPS };
+            if *group_count < ALL_GROUPS_MAX && groups.len() < GROUPS_MAX || groups.contains_key(group) { group } else { OTHER_GROUPS };
         count(groups.entry(group.into()).or_insert_with(|| {
-            *all_groups += 1;
+            *group_count += 1;
             GroupCounters(self.homes.iter().map(|_| SeriesCounters::default()).collect())
         }));
     }

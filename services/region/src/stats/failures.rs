@@ -1,4 +1,5 @@
-//! Remembers why requests have recently got no verdict, so that the console's alerts can name the cause and its start.
+//! Tracks why requests have recently got no verdict, so that the console's alerts can name the cause and its start. A streak is a run of
+//! failures with the same topic, operation and error code.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -11,25 +12,26 @@ use dedup_store::FailureStreak;
 
 use crate::http::problem::Code;
 
-/// The operation of a state machine's event.
+/// The operation name for applying an event to a state machine.
 pub const EVENT: &str = "event";
 
-/// A streak ends after this time without a failure. It is the longest period that the console calls "now".
-const PAUSE: Duration = Duration::from_secs(120);
+/// A streak ends after this time without a failure. It matches the console's period "now", which covers up to two minutes.
+const STREAK_TIMEOUT: Duration = Duration::from_secs(120);
 const STREAKS_MAX: usize = 1_000;
 const REPORTED_MAX: usize = 50;
 
 struct Streak {
     count: u64,
+    /// The time of the first failure, in Unix seconds.
     since: u64,
     last: Instant,
 }
 
 /// The running streaks, by topic, operation and code.
 #[derive(Default)]
-pub struct Failures(Mutex<HashMap<(Topic, &'static str, &'static str), Streak>>);
+pub struct FailureStreaks(Mutex<HashMap<(Topic, &'static str, &'static str), Streak>>);
 
-impl Failures {
+impl FailureStreaks {
     pub fn add(&self, topic: &Topic, operation: &'static str, code: Code) {
         let (mut streaks, key) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), (topic.clone(), operation, code.as_str()));
         if streaks.len() < STREAKS_MAX || streaks.contains_key(&key) {
@@ -41,7 +43,7 @@ impl Failures {
     /// Drops the streaks that have ended, and returns the longest of the others.
     pub fn running(&self) -> Vec<FailureStreak> {
         let mut streaks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        streaks.retain(|_, streak| streak.last.elapsed() < PAUSE);
+        streaks.retain(|_, streak| streak.last.elapsed() < STREAK_TIMEOUT);
         let mut longest: Vec<_> = streaks.iter().collect();
         longest.sort_by_key(|(_, streak)| Reverse(streak.count));
         let mut running = Vec::new();

@@ -1,4 +1,4 @@
-//! The first and duplicate verdicts of each region over time.
+//! Reads each region's numbers of `first` and `duplicate` verdicts over time, for the console's chart and alerts and for `/v1/stats`.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -19,7 +19,7 @@ pub struct History<'a> {
     pub regions: BTreeMap<&'a str, Option<Points>>,
 }
 
-/// Reads the past `minutes` of the topics in `scope`, or of all, in one `region`, or in all.
+/// Reads the past `minutes` of the topics in `scope`, in one `region`. `None` means all topics, or all regions.
 pub async fn read<'a>(store: &'a Store, scope: Option<&[String]>, region: Option<&str>, minutes: i32, deadline: Instant) -> History<'a> {
     let homes = || store.table().iter().filter(|(_, home)| region.is_none_or(|region| home.region == region));
     let results = join_all(homes().map(|(id, _)| store.homes().stats_history(id, scope, minutes, deadline))).await;

@@ -1,7 +1,7 @@
-//! Statistics of the whole deployment.
+//! Statistics of the whole deployment: verdict counts by region, topic and group.
 //!
-//! Requests add to `counters`, which the `recorder` stores in this region's home. `regions`, `history` and `ages` combine
-//! what all homes have stored.
+//! Requests add to `counters`, which the `recorder` stores in this region's home. `regions`, `history` and `ages` combine what all homes
+//! have stored.
 
 pub mod ages;
 mod backlog;

@@ -11,9 +11,9 @@ use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
-use super::backlog::{Backlog, Minute};
-use super::counters::Counters;
-use super::failures::Failures;
+use super::backlog::{Backlog, MinuteCounts};
+use super::counters::StatsCounters;
+use super::failures::FailureStreaks;
 
 /// The pause between reports grows with their size, which bounds the load on Postgres.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
@@ -39,11 +39,12 @@ struct Flush {
 }
 
 impl Recorder {
-    pub fn start(store: Store, counters: Arc<Counters>, failures: Arc<Failures>, region: &str, instance: String) -> Self {
+    pub fn start(store: Store, counters: Arc<StatsCounters>, failures: Arc<FailureStreaks>, region: &str, instance: String) -> Self {
         let (sender, flushes) = mpsc::channel(1);
         let homes = store.table().iter().filter(|(_, home)| home.region == region).map(|(id, _)| id).collect();
         let (process, backlog) = (Uuid::new_v4(), Backlog::default());
-        let task = Task { store, counters, failures, homes, instance, process, number: 0, backlog, unconfirmed: None, is_failing: false };
+        let task =
+            RecorderTask { store, counters, failures, homes, instance, process, number: 0, backlog, unconfirmed: None, is_failing: false };
         watched::spawn("history", task.run(flushes));
         Self(sender)
     }
@@ -68,10 +69,10 @@ impl Recorder {
     }
 }
 
-struct Task {
+struct RecorderTask {
     store: Store,
-    counters: Arc<Counters>,
-    failures: Arc<Failures>,
+    counters: Arc<StatsCounters>,
+    failures: Arc<FailureStreaks>,
     /// The region's homes. The first stores this instance's counts. The others get reports without counts, because a report also
     /// makes a home add the verdicts of its SQL callers (applications that call its SQL functions directly) to the statistics.
     homes: Vec<HomeId>,
@@ -81,11 +82,11 @@ struct Task {
     number: i64,
     backlog: Backlog,
     /// The counts of a report that may have been stored. They are sent again under the same number.
-    unconfirmed: Option<Minute>,
+    unconfirmed: Option<MinuteCounts>,
     is_failing: bool,
 }
 
-impl Task {
+impl RecorderTask {
     async fn run(mut self, mut flushes: mpsc::Receiver<Flush>) {
         let mut pause = RETRY_PAUSE / 4;
         loop {
@@ -108,14 +109,14 @@ impl Task {
         }
     }
 
-    /// Sends one report, with the oldest counts. Returns the pause before the next, or `None` if it failed. `stopped` marks a clean shutdown,
-    /// once no counts are left.
+    /// Sends one report, with the oldest minute's counts. Returns the pause before the next, or `None` if it failed. With `stopped`, the
+    /// report that empties the backlog announces a clean shutdown.
     async fn report(&mut self, stopped: bool) -> Option<Duration> {
         let minute = self.unconfirmed.take().or_else(|| {
             self.number += 1;
             self.backlog.pop()
         });
-        let series = minute.as_ref().map(Minute::series).unwrap_or_default();
+        let series = minute.as_ref().map(MinuteCounts::series).unwrap_or_default();
         let pause = PAUSE_MAX.min(PAUSE_MIN + PAUSE_PER_SERIES * u32::try_from(series.len()).unwrap_or(u32::MAX));
         let (homes, health) = (self.store.homes(), self.health(stopped && self.backlog.is_empty()));
         let full = StatsReport { process: self.process, number: self.number, next_in: pause + GRACE, health: &health, series: &series };

@@ -1,4 +1,5 @@
-//! Combines the statistics of all homes by region.
+//! Combines the statistics of all homes by region. Each instance regularly writes a report, with its request counts and its health, to its
+//! region's homes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,11 +16,12 @@ const START_GRACE: Duration = Duration::from_secs(15);
 pub struct Region<'a, const N: usize> {
     pub name: &'a str,
     /// Why the counts are incomplete, if they are.
-    pub unknown: Option<Unknown<'a>>,
+    pub unknown: Option<UnknownReason<'a>>,
     /// The counts of each period, by topic and by the home of the keys.
     pub series: BTreeMap<(&'a str, &'a str), [Counts; N]>,
-    /// The same counts, by topic and by who sent the requests.
+    /// The same counts, by topic and sender: a consumer group, or the applications that call the SQL functions directly.
     pub sources: BTreeMap<(&'a str, Source<'a>), [Counts; N]>,
+    /// The length of each period.
     pub periods_ms: [u64; N],
     /// The instances whose periodic report (see `recorder.rs`) is not overdue.
     pub instances: Vec<&'a InstanceHealth>,
@@ -27,18 +29,19 @@ pub struct Region<'a, const N: usize> {
     pub silent_instances: BTreeMap<&'a str, i64>,
     /// Whether an instance has shut down so recently that its successor need not have reported yet.
     is_restarting: bool,
+    /// How long ago the latest report that never arrived was due.
     last_gap_ms_ago: Option<u64>,
 }
 
 /// Why a region's counts are incomplete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unknown<'a> {
+pub enum UnknownReason<'a> {
     HomeUnreadable(&'a str),
     NoInstanceReports,
     AwaitsFirstReport,
 }
 
-impl fmt::Display for Unknown<'_> {
+impl fmt::Display for UnknownReason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::HomeUnreadable(home) => write!(f, "no response from home {home}"),
@@ -48,7 +51,8 @@ impl fmt::Display for Unknown<'_> {
     }
 }
 
-/// Groups `homes`, which are in the order of the home table, and keeps the topics in `scope`. A scope is sorted, and `None` means all topics.
+/// Groups the statistics of `homes`, which are in configuration order and `None` for a home that did not respond. Keeps the topics in
+/// `scope`, which is sorted. Without a scope, keeps all.
 pub fn by_region<'a, const N: usize>(
     service: &'a Service,
     homes: impl IntoIterator<Item = Option<&'a HomeStats>>,
@@ -62,12 +66,12 @@ pub fn by_region<'a, const N: usize>(
         });
         match stats {
             Some(stats) => regions[index].add(stats, scope),
-            None => regions[index].unknown = Some(Unknown::HomeUnreadable(&home.name)),
+            None => regions[index].unknown = Some(UnknownReason::HomeUnreadable(&home.name)),
         }
     }
     for region in regions.iter_mut().filter(|region| region.instances.is_empty()) {
         let may_be_starting = region.is_restarting || service.started.elapsed() < START_GRACE;
-        region.unknown.get_or_insert(if may_be_starting { Unknown::AwaitsFirstReport } else { Unknown::NoInstanceReports });
+        region.unknown.get_or_insert(if may_be_starting { UnknownReason::AwaitsFirstReport } else { UnknownReason::NoInstanceReports });
     }
     regions
 }

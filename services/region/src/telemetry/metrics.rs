@@ -1,7 +1,10 @@
 //! The service's metrics. This module and its submodules define all metric names of the crate.
 //!
-//! Each combination of labels has a cell, whose counter is bound to those labels once, so counting a decision needs no label lookup.
-//! Label values come from limited sets: the configured regions, the registered topics, their first groups and the enums of `dedup_core`.
+//! Each combination of labels has a cell, whose counter is bound to those labels once, so counting a verdict needs no label lookup. Label
+//! values come from limited sets: the configured regions, the registered topics, a limited number of groups, and enums.
+//!
+//! A decision is a verdict with its details. Its tier is where the key was looked up: `Local` (memory), `Hot` (Redis), `Warm` (Postgres) or
+//! `Cold` (an archive of older keys).
 
 mod edge;
 mod events;
@@ -22,12 +25,12 @@ use dedup_store::{AGE_BOUNDS_SECONDS, Decision, LATENCY_SECONDS, Request, Statis
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{BoundCounter, BoundHistogram, Counter, Histogram, Meter};
 
-pub use edge::{Edge, watch_certificate};
-pub use gauges::{Sources, watch_edges, watch_tiers};
+pub use edge::{EdgeMetrics, watch_certificate};
+pub use gauges::{GaugeSources, watch_http_load, watch_tiers};
 
 use crate::http::problem::Code;
-use crate::stats::counters::{Counters as Statistics, GroupCounters};
-use crate::stats::failures::Failures;
+use crate::stats::counters::{GroupCounters, StatsCounters};
+use crate::stats::failures::FailureStreaks;
 
 /// The `verdict` label of an operation. `Replayed` is a response that was repeated for a retry with the same request id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,9 +79,9 @@ impl VerdictLabel {
             Self::Verdict(Verdict::First) => is_check_or_claim && tier == Tier::Warm,
             Self::Verdict(Verdict::InProgress) => is_check_or_claim && tier == Tier::Warm,
             Self::Verdict(Verdict::Duplicate) => is_check_or_claim,
-            // The archive keeps no fingerprints.
+            // The archive keeps no fingerprints (hashes of the payload), so it cannot detect a mismatch.
             Self::Verdict(Verdict::Mismatch) => is_check_or_claim && tier != Tier::Cold,
-            // Few topics have these policies, so their series are created on demand.
+            // Few topics can return these verdicts, so their series are created on demand.
             Self::Verdict(Verdict::OutsideWindow | Verdict::Exhausted | Verdict::InDoubt) => false,
             Self::Replayed => tier == Tier::Warm || (op == Op::Check && tier != Tier::Cold),
             Self::Applied | Self::LeaseLost => !is_check_or_claim && tier == Tier::Warm,
@@ -107,7 +110,7 @@ const UNDECIDED: [Code; 6] = [
 /// The number of HTTP statuses that are counted, from 100 to 599.
 const STATUSES: usize = 500;
 
-/// One series: its total, which the statistics read, and its bound counter, which is created on first use.
+/// One time series: its total, which `/v1/stats` reads, and its bound counter, which is created on first use.
 #[derive(Default)]
 struct Series {
     total: AtomicU64,
@@ -142,31 +145,31 @@ struct TopicMetrics {
 }
 
 /// The instruments that the cells are bound to.
-struct Counters {
+struct Instruments {
     decided: Counter<u64>,
     undecided: Counter<u64>,
     events: Counter<u64>,
 }
 
-/// Counters of decisions per topic and home.
-pub struct Decisions {
+/// The metrics of verdicts, by topic and home, and of request durations and HTTP statuses.
+pub struct DecisionMetrics {
     region: String,
     homes: Arc<HomeTable>,
     topics_max: usize,
     cells: RwLock<HashMap<Topic, Arc<TopicMetrics>>>,
-    counters: Counters,
+    instruments: Instruments,
     groups: groups::GroupMetric,
     /// The histograms of request duration, by operation and then by tier.
     durations: Vec<BoundHistogram<f64>>,
     age: Histogram<f64>,
     statuses: Box<[AtomicU64]>,
     /// The counts that `stats::recorder` has not stored in Postgres yet.
-    pub unrecorded: Arc<Statistics>,
+    pub unrecorded: Arc<StatsCounters>,
     /// The recent failures, which that recorder reports too.
-    pub failures: Arc<Failures>,
+    pub failures: Arc<FailureStreaks>,
 }
 
-impl Decisions {
+impl DecisionMetrics {
     /// Creates and registers the instruments.
     pub fn start(meter: &Meter, region: &str, homes: Arc<HomeTable>, topics_max: usize) -> Arc<Self> {
         let duration = meter
@@ -185,13 +188,13 @@ impl Decisions {
         };
         let this = Arc::new(Self {
             region: region.to_owned(),
-            unrecorded: Arc::new(Statistics::new(Arc::clone(&homes), other())),
+            unrecorded: Arc::new(StatsCounters::new(Arc::clone(&homes), other_topic())),
             failures: Arc::default(),
             groups: groups::GroupMetric::new(meter, region, topics_max),
             homes,
             topics_max,
             cells: RwLock::default(),
-            counters: Counters {
+            instruments: Instruments {
                 decided: meter.u64_counter("dedup_decisions").with_description("Decided operations, counting each batch item").build(),
                 undecided: meter
                     .u64_counter("dedup_undecided")
@@ -212,7 +215,7 @@ impl Decisions {
             statuses: (0..STATUSES).map(|_| AtomicU64::new(0)).collect(),
         });
         // Create the label that is shared by deleted topics and by topics beyond the limit.
-        this.cells(&other());
+        this.cells(&other_topic());
         let decisions = Arc::clone(&this);
         meter
             .u64_observable_counter("dedup_http_responses")
@@ -251,9 +254,9 @@ impl Decisions {
             return Arc::clone(cells);
         }
         let mut all = self.cells.write().expect("the lock is not poisoned");
-        let other = other();
+        let other_topic = other_topic();
         // The map has one extra entry, for the shared label.
-        let topic = if all.len() > self.topics_max && !all.contains_key(topic) { &other } else { topic };
+        let topic = if all.len() > self.topics_max && !all.contains_key(topic) { &other_topic } else { topic };
         let new = || TopicMetrics {
             label: topic.as_str().into(),
             homes: self.homes.iter().map(|_| OnceLock::new()).collect(),
@@ -266,13 +269,13 @@ impl Decisions {
 
     /// Returns the counters of a topic and home. The first call creates all their expected series at 0.
     fn home<'a>(&self, cells: &'a TopicMetrics, home: HomeId) -> &'a HomeMetrics {
-        let new = || Box::new(HomeMetrics::new(&self.counters, &self.region, &self.homes.get(home).name, &cells.label));
+        let new = || Box::new(HomeMetrics::new(&self.instruments, &self.region, &self.homes.get(home).name, &cells.label));
         cells.homes[usize::from(home.0)].get_or_init(new)
     }
 
     /// Counts one decided item.
-    pub fn count(&self, topic: &Topic, home: HomeId, op: Op, outcome: VerdictLabel, tier: Tier) {
-        self.home(&self.cells(topic), home).count(&self.counters, op, outcome, tier, 1);
+    pub fn count(&self, topic: &Topic, home: HomeId, op: Op, label: VerdictLabel, tier: Tier) {
+        self.home(&self.cells(topic), home).count(&self.instruments, op, label, tier, 1);
     }
 
     /// Counts the items of one request.
@@ -286,6 +289,7 @@ impl Decisions {
         }
     }
 
+    /// Counts the decisions of one group, in both the metrics and the statistics.
     fn count_runs<'a>(
         &self,
         cells: &TopicMetrics,
@@ -293,25 +297,25 @@ impl Decisions {
         op: Op,
         decisions: impl Iterator<Item = (HomeId, &'a Decision)>,
     ) {
-        let add = |(home, outcome, tier): (HomeId, VerdictLabel, Tier), n| {
-            self.home(cells, home).count(&self.counters, op, outcome, tier, n);
-            if let Some(result) = outcome.counter() {
-                stats.add(home, result, n);
-                self.groups.add(&cells.groups, &cells.label, group.as_str(), result, n);
+        let add = |(home, label, tier): (HomeId, VerdictLabel, Tier), n| {
+            self.home(cells, home).count(&self.instruments, op, label, tier, n);
+            if let Some(statistic) = label.statistic() {
+                stats.add(home, statistic, n);
+                self.groups.add(&cells.groups, &cells.label, group.as_str(), statistic, n);
             }
-            if outcome == VerdictLabel::Verdict(Verdict::Duplicate) {
+            if label == VerdictLabel::Verdict(Verdict::Duplicate) {
                 stats.add(home, Statistic::DuplicateIn(tier), n);
             }
         };
         // Consecutive decisions are usually equal, so each run is counted with one addition.
         let mut run: Option<((HomeId, VerdictLabel, Tier), u64)> = None;
         for (home, decision) in decisions {
-            let of = (home, VerdictLabel::of(decision), decision.tier);
+            let labels = (home, VerdictLabel::of(decision), decision.tier);
             match &mut run {
-                Some((same, n)) if *same == of => *n += 1,
+                Some((run_labels, n)) if *run_labels == labels => *n += 1,
                 _ => {
-                    if let Some((of, n)) = run.replace((of, 1)) {
-                        add(of, n);
+                    if let Some((labels, n)) = run.replace((labels, 1)) {
+                        add(labels, n);
                     }
                 }
             }
@@ -325,20 +329,20 @@ impl Decisions {
                 }
             }
         }
-        if let Some((of, n)) = run {
-            add(of, n);
+        if let Some((labels, n)) = run {
+            add(labels, n);
         }
     }
 
     /// Counts an item that could not be decided. A topic that is not `known` (any more) is counted under the shared label. Only checks
     /// and claims have a `group`.
     pub fn count_undecided(&self, topic: &Topic, known: bool, home: HomeId, group: Option<&Group<'_>>, op: Op, code: Code) {
-        let topic = if known { topic } else { &other() };
+        let topic = if known { topic } else { &other_topic() };
         let cells = self.cells(topic);
         // Callers other than administrators get `TopicNotPermitted` for a missing topic.
         let code = if code == Code::TopicNotPermitted { Code::TopicNotFound } else { code };
-        let Some(at) = UNDECIDED.iter().position(|c| *c == code) else { return };
-        self.home(&cells, home).count_undecided(&self.counters, op, at, 1);
+        let Some(code_index) = UNDECIDED.iter().position(|c| *c == code) else { return };
+        self.home(&cells, home).count_undecided(&self.instruments, op, code_index, 1);
         self.failures.add(topic, op.as_str(), code);
         if let Some(group) = group {
             self.unrecorded.update(topic, group.as_str(), |stats| stats.add(home, Statistic::Undecided, 1));
@@ -352,7 +356,7 @@ impl Decisions {
     }
 
     /// Counts a response by its HTTP status.
-    pub fn responded(&self, status: u16) {
+    pub fn count_response(&self, status: u16) {
         if let Some(count) = self.statuses.get(usize::from(status).wrapping_sub(100)) {
             count.fetch_add(1, Ordering::Relaxed);
         }
@@ -362,47 +366,53 @@ impl Decisions {
 /// The label shared by topics that have none of their own. No topic may have this name.
 pub const OTHER_TOPICS: &str = "other";
 
-fn other() -> Topic {
+fn other_topic() -> Topic {
     Topic::parse(OTHER_TOPICS).expect("a valid name")
 }
 
 impl HomeMetrics {
     /// Creates the expected series of decided and undecided operations at 0, so that `rate()` misses nothing afterwards.
-    fn new(counters: &Counters, region: &str, home: &str, topic: &Arc<str>) -> Self {
+    fn new(instruments: &Instruments, region: &str, home: &str, topic: &Arc<str>) -> Self {
         let cells = Self { region: region.into(), home: home.into(), topic: Arc::clone(topic), ops: Default::default() };
         for op in Op::ALL {
-            for outcome in VerdictLabel::ALL {
-                for tier in Tier::ALL.iter().filter(|tier| outcome.can_occur(*op, **tier)) {
-                    cells.count(counters, *op, outcome, *tier, 0);
+            for label in VerdictLabel::ALL {
+                for tier in Tier::ALL.iter().filter(|tier| label.can_occur(*op, **tier)) {
+                    cells.count(instruments, *op, label, *tier, 0);
                 }
             }
             // Alerts cover only checks and claims. Omitting the other operations keeps a scrape within 2 MB.
             let is_check_or_claim = matches!(op, Op::Check | Op::Claim);
-            for at in (0..UNDECIDED.len()).filter(|at| is_check_or_claim && UNDECIDED[*at] != Code::TopicNotFound) {
-                cells.count_undecided(counters, *op, at, 0);
+            for code_index in (0..UNDECIDED.len()).filter(|code_index| is_check_or_claim && UNDECIDED[*code_index] != Code::TopicNotFound) {
+                cells.count_undecided(instruments, *op, code_index, 0);
             }
         }
         cells
     }
 
-    fn count(&self, counters: &Counters, op: Op, outcome: VerdictLabel, tier: Tier, n: u64) {
-        self.ops[op as usize].decided[outcome.index()][tier as usize].add(n, || self.decided(counters, op, outcome, tier));
+    fn count(&self, instruments: &Instruments, op: Op, label: VerdictLabel, tier: Tier, n: u64) {
+        self.ops[op as usize].decided[label.index()][tier as usize].add(n, || self.decided(instruments, op, label, tier));
     }
 
-    /// `at` is the index of the error code in [`UNDECIDED`].
-    fn count_undecided(&self, counters: &Counters, op: Op, at: usize, n: u64) {
-        self.ops[op as usize].undecided[at].add(n, || self.undecided(counters, op, at));
+    /// `code_index` is the index of the error code in [`UNDECIDED`].
+    fn count_undecided(&self, instruments: &Instruments, op: Op, code_index: usize, n: u64) {
+        self.ops[op as usize].undecided[code_index].add(n, || self.undecided(instruments, op, code_index));
     }
 
-    fn decided(&self, counters: &Counters, op: Op, outcome: VerdictLabel, tier: Tier) -> BoundCounter<u64> {
+    fn decided(&self, instruments: &Instruments, op: Op, label: VerdictLabel, tier: Tier) -> BoundCounter<u64> {
         let [home, region, topic] = self.labels();
         let [op, tier] = [KeyValue::new("op", op.as_str()), KeyValue::new("tier", tier.as_str())];
-        counters.decided.bind(&[home, op, region, tier, topic, KeyValue::new("verdict", outcome.as_str())])
+        instruments.decided.bind(&[home, op, region, tier, topic, KeyValue::new("verdict", label.as_str())])
     }
 
-    fn undecided(&self, counters: &Counters, op: Op, at: usize) -> BoundCounter<u64> {
+    fn undecided(&self, instruments: &Instruments, op: Op, code_index: usize) -> BoundCounter<u64> {
         let [home, region, topic] = self.labels();
-        counters.undecided.bind(&[KeyValue::new("code", UNDECIDED[at].as_str()), home, KeyValue::new("op", op.as_str()), region, topic])
+        instruments.undecided.bind(&[
+            KeyValue::new("code", UNDECIDED[code_index].as_str()),
+            home,
+            KeyValue::new("op", op.as_str()),
+            region,
+            topic,
+        ])
     }
 
     /// Returns the labels sorted by name, because the SDK keeps a second copy of an unsorted label set.

@@ -5,13 +5,13 @@ use actix_web::dev::ServiceResponse;
 
 use crate::auth::Caller;
 use crate::http::problem::Problem;
-use crate::telemetry::metrics::Edge;
+use crate::telemetry::metrics::EdgeMetrics;
 
 /// Counts and logs the response if it rejects its caller. A console page carries its problem in the response's extensions.
-pub fn record(edge: &Edge, response: &ServiceResponse) {
+pub fn record(edge_metrics: &EdgeMetrics, response: &ServiceResponse) {
     let extensions = response.response().extensions();
     let Some(problem) = extensions.get::<Problem>().or_else(|| response.response().error()?.as_error::<Problem>()) else { return };
-    let Some(suppressed) = edge.rejected(problem.code) else { return };
+    let Some(suppressed) = edge_metrics.count_rejection(problem.code) else { return };
     let request = response.request();
     let caller = request.extensions().get::<Caller>().map_or("unknown", Caller::name).to_owned();
     // Log the route's pattern, because the path can contain anything.

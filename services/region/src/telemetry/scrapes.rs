@@ -10,7 +10,7 @@ use dedup_runtime::metrics::MetricsError;
 use dedup_store::chain;
 use tokio::sync::{Semaphore, watch};
 
-use crate::http::backpressure::{ChunkedBody, Reservation, Unsent, overloaded};
+use crate::http::backpressure::{ChunkedBody, Reservation, UnsentResponses, overloaded};
 use crate::http::problem::{Code, Problem};
 
 /// The limit on concurrent scrapes. Normally there are one or two Prometheus servers.
@@ -37,27 +37,31 @@ impl Scrapes {
     /// All readers share one copy of the text, however slowly they read.
     pub async fn text(
         &self,
-        unsent: &Arc<Unsent>,
+        unsent: &Arc<UnsentResponses>,
         collect: impl FnOnce() -> Result<Bytes, MetricsError> + Send + 'static,
     ) -> Result<ChunkedBody, Problem> {
-        self.collected(unsent, collect).await.map(|(text, held)| ChunkedBody::new(text, held))
+        self.collected(unsent, collect).await.map(|(text, reservation)| ChunkedBody::new(text, reservation))
     }
 
     /// Like [`Scrapes::text`], without the series of topics and machines that `visible` rejects.
     pub async fn text_of_topics(
         &self,
-        unsent: &Arc<Unsent>,
+        unsent: &Arc<UnsentResponses>,
         collect: impl FnOnce() -> Result<Bytes, MetricsError> + Send + 'static,
         visible: impl Fn(&str) -> bool,
     ) -> Result<ChunkedBody, Problem> {
-        let (all, _held) = self.collected(unsent, collect).await?;
+        let (all, _reservation) = self.collected(unsent, collect).await?;
         let text: String =
             String::from_utf8_lossy(&all).split_inclusive('\n').filter(|line| topic_of(line).is_none_or(|topic| visible(&topic))).collect();
-        let held = unsent.reserve(text.len()).ok_or_else(overloaded)?;
-        Ok(ChunkedBody::new(text.into(), Arc::new(held)))
+        let reservation = unsent.reserve(text.len()).ok_or_else(overloaded)?;
+        Ok(ChunkedBody::new(text.into(), Arc::new(reservation)))
     }
 
-    async fn collected(&self, unsent: &Arc<Unsent>, collect: impl FnOnce() -> Result<Bytes, MetricsError> + Send + 'static) -> Collected {
+    async fn collected(
+        &self,
+        unsent: &Arc<UnsentResponses>,
+        collect: impl FnOnce() -> Result<Bytes, MetricsError> + Send + 'static,
+    ) -> Collected {
         let Ok(_permit) = self.permits.try_acquire() else {
             let problem = Problem::new(Code::Overloaded, format!("too many concurrent scrapes (limit {SCRAPES_MAX})"));
             return Err(problem.with("applied", "no").with("retry", "any").with("retry_after_ms", 1000));
@@ -70,7 +74,7 @@ impl Scrapes {
 
     fn join(
         &self,
-        unsent: Arc<Unsent>,
+        unsent: Arc<UnsentResponses>,
         collect: impl FnOnce() -> Result<Bytes, MetricsError> + Send + 'static,
     ) -> watch::Receiver<Option<Collected>> {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
@@ -83,7 +87,7 @@ impl Scrapes {
         tokio::task::spawn_blocking(move || {
             let guard = RunningGuard(slot);
             let collected = match collect() {
-                Ok(text) => unsent.reserve(text.len()).map(|held| (text, Arc::new(held))).ok_or_else(overloaded),
+                Ok(text) => unsent.reserve(text.len()).map(|reservation| (text, Arc::new(reservation))).ok_or_else(overloaded),
                 Err(error) => Err(failed(&chain(&error))),
             };
             // Scrapes that arrive from now on must start a new collection.
@@ -94,8 +98,8 @@ impl Scrapes {
     }
 }
 
-/// Returns the topic that a line of Prometheus text is about. A group's name may contain commas, but its quotes are escaped,
-/// so it cannot pass for a topic.
+/// Returns the topic that a line of Prometheus text is about. A group's name may contain commas, but its quotes are escaped, so it cannot
+/// be mistaken for a `topic` label.
 fn topic_of(line: &str) -> Option<String> {
     let (_, labels) = line.split_once('{')?;
     labels.split(',').find_map(|label| match label.split_once("=\"")? {
@@ -139,7 +143,7 @@ mod tests {
 
     #[tokio::test]
     async fn concurrent_scrapes_share_one_collection_up_to_a_limit() {
-        let (scrapes, unsent) = (Scrapes::default(), Arc::new(Unsent::new(1 << 20)));
+        let (scrapes, unsent) = (Scrapes::default(), Arc::new(UnsentResponses::new(1 << 20)));
         let text = async |collect| to_bytes(scrapes.text(&unsent, collect).await?).await.map_err(|never| -> Problem { match never {} });
         let made = Arc::new(AtomicUsize::new(0));
         // A collection cannot end while the test holds this lock, so every scraper has time to join it.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::time_text;
-use crate::http::counted::Counted;
+use crate::http::counted::CountedArray;
 
 /// One of the two conflicting grants, as it was when the conflict was detected.
 #[derive(Debug, Serialize, ToSchema)]
@@ -127,7 +127,7 @@ pub struct AcknowledgeResponse {
 pub struct AcknowledgeManyRequest {
     /// At most 1,000 conflict ids.
     #[schema(value_type = Option<Vec<String>>)]
-    pub ids: Option<Counted<String>>,
+    pub ids: Option<CountedArray<String>>,
     /// Acknowledges the open conflicts of this topic, at most 10,000 per home and request.
     pub topic: Option<String>,
     /// With `topic`: only conflicts found before this time, as RFC 3339 or milliseconds since 1970.

@@ -1,5 +1,8 @@
-//! Response bodies of checks and claims. In a record, `expires_ms` is when the key expires, and `ends_ms` is when the lease expires or the
-//! claim was completed or released. In an archived record, `ends_ms` is the end of the time range in which the key was first seen.
+//! Response bodies of checks and claims, built from the store's decision: a verdict with the key's record (its stored state). A grant is a
+//! `first` verdict.
+//!
+//! In a record, `expires_ms` is when the key expires, and `ends_ms` is when the lease expires or the claim was completed or released. In an
+//! archived record, `ends_ms` is the end of the time range in which the key was first seen.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use dedup_core::{Record, RequestId, StoredResult, Tier, Verdict};

@@ -1,4 +1,5 @@
 //! Request and response bodies for finding a key in all topics and groups.
+//! A record is the key's stored state in one topic and group.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,7 @@
-//! Request and response bodies of completions, releases and extensions.
+//! Request and response bodies for finishing a claim: completions, releases and extensions.
+//!
+//! In a verification, a consumer finds out whether the work of a key in doubt happened. An inbox table records keys in the consumer's own
+//! database.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +12,7 @@ use utoipa::ToSchema;
 
 use super::unique_map;
 use crate::http::body::Object;
-use crate::http::counted::Counted;
+use crate::http::counted::CountedArray;
 
 /// Outcome of the work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
@@ -88,7 +91,7 @@ macro_rules! batches {
         pub struct $name {
             /// At most 1,000 items. Each is validated separately, so an invalid item does not fail the others.
             #[schema(value_type = Vec<$item>)]
-            pub items: Counted<Box<RawValue>>,
+            pub items: CountedArray<Box<RawValue>>,
         })+
     };
 }

@@ -1,4 +1,4 @@
-//! Converts wire types to domain types. Each field is validated once, and each error names its field.
+//! Converts the JSON bodies of requests to domain types. Each field is validated once, and each error names its field.
 
 mod events;
 
@@ -121,7 +121,7 @@ pub fn lease(ms: u64, min: i64, max: i64) -> Result<i64, Problem> {
     i64::try_from(ms).ok().filter(|ms| (min..=max).contains(ms)).ok_or_else(|| Problem::range("/lease_ms", min, max))
 }
 
-/// Validates the time allowed for an issued key's first use. It has the same limits as a window.
+/// Validates the time allowed for the first use of a key that the service has issued. It has the same limits as a window.
 pub fn token_lifetime(pointer: &str, ms: u64, limits: &Limits) -> Result<i64, Problem> {
     let (min, max) = (limits.window_ms_min, limits.window_ms_max);
     i64::try_from(ms).ok().filter(|ms| (min..=max).contains(ms)).ok_or_else(|| Problem::range(pointer, min, max))

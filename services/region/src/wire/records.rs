@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::ResultResponse;
-use crate::http::counted::Counted;
+use crate::http::counted::CountedArray;
 
 /// The key to look up.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -152,7 +152,7 @@ pub struct ForgetResponse {
 pub struct LastForgottenRequest {
     /// Up to 1,000 keys.
     #[schema(value_type = Vec<String>)]
-    pub keys: Counted<String>,
+    pub keys: CountedArray<String>,
     /// Consumer group. Default: `default`.
     pub group: Option<String>,
 }

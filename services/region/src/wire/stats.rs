@@ -1,4 +1,5 @@
-//! Statistics of an instance or of the deployment.
+//! Response bodies of `GET /v1/stats`: the verdict counts of an instance or of all regions. SQL callers are applications that call a home's
+//! SQL functions directly.
 
 use dedup_core::Verdict;
 use dedup_store::{Counts, Source, Statistic};

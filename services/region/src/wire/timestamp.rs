@@ -1,4 +1,4 @@
-//! Timestamps in requests.
+//! Parses the timestamps in requests, which are text with a time zone or milliseconds since 1970.
 
 use dedup_core::timestamp::{self, TimestampError};
 use serde::de::{Error, Unexpected, Visitor};

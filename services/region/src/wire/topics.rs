@@ -1,4 +1,7 @@
-//! Request and response bodies for topics.
+//! Request and response bodies for topics and their policies.
+//!
+//! A record is a key's stored state. A held key cannot run because it is in doubt (its outcome is unknown) or exhausted (out of attempts),
+//! and a change "frees" it if it lets it run again.
 
 use std::collections::BTreeMap;
 

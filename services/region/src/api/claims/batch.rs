@@ -1,4 +1,4 @@
-//! A batch of checks or claims. An invalid or undecided item does not fail the others.
+//! Handles a batch of checks or claims. An item that is invalid or gets no verdict ("undecided") does not fail the others.
 
 use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
@@ -120,9 +120,10 @@ async fn decide(call: &Call<'_>, policy: &TopicPolicy, requests: &[&Request<'_>]
     traces::annotate(policy.topic.as_str(), call.op.as_str(), requests.len());
     let results = service.store.claims().decide_batch(policy, requests, call.deadline).await;
     let decisions = requests.iter().zip(&results).filter_map(|(request, result)| Some((*request, result.decision.as_ref().ok()?)));
-    service.decisions.count_decisions(&policy.topic, call.op, decisions);
+    service.decision_metrics.count_decisions(&policy.topic, call.op, decisions);
+    // The duration is labelled with the slowest storage tier that any item reached. `Warm` is Postgres.
     let deepest = results.iter().flat_map(|result| &result.decision).map(|decision| decision.tier).max().unwrap_or(Tier::Warm);
-    service.decisions.record_duration(call.op, deepest, call.started.elapsed());
+    service.decision_metrics.record_duration(call.op, deepest, call.started.elapsed());
     results
 }
 

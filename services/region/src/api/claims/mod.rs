@@ -51,7 +51,7 @@ impl<'a> Call<'a> {
     /// Loads the topic and charges the items to the caller's quota.
     async fn admit(&self, topic: &str, items: usize) -> Result<Arc<TopicPolicy>, Problem> {
         let policy = self.service.topic(&self.caller, topic).await.map_err(|problem| problem.with_create_hint(topic))?;
-        self.caller.charge_keys(quota::Kind::Decide, items)?;
+        self.caller.charge_keys(quota::QuotaKind::Decide, items)?;
         Ok(policy)
     }
 

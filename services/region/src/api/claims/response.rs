@@ -1,7 +1,7 @@
 //! Converts the store's result for a check or claim into its response. A rejection is the store's error for a request without a verdict.
 //!
-//! A topic in observe mode returns `first` for every valid request, and reports the real verdict in `would_be`.
-//! A fence is a number that increases with each new owner of a key. `decided_in` is the home that decided in place of the key's own.
+//! A claim is granted if it gets `first`. A topic in observe mode returns `first` for every valid request, and reports the real verdict in
+//! `would_be`. `decided_in` is the fallback home that decided in place of the key's own home, as during an outage.
 
 use actix_web::HttpResponse;
 use actix_web::http::header::{HeaderName, HeaderValue};
@@ -38,7 +38,8 @@ pub(super) fn full_body<'a>(
         body = body.observed(request.claim.then(|| request.lease_ms.unwrap_or(policy.lease_ms)));
     }
     body.claim_token = claim_token(service, policy, decision, request);
-    // `key_id` and `generation` are for consumers that record their keys in an inbox table in their own database.
+    // `key_id` and `generation` are for consumers that record their keys in an inbox table in their own database. Both change when all keys
+    // of the topic or group are forgotten.
     if request.claim && policy.policies.mode == Mode::Enforce {
         let granted = decision.filter(|decision| decision.has_lease());
         body.key_id = granted.map(|decision| decision.digest.0.simple().to_string());

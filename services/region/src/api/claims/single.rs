@@ -1,4 +1,4 @@
-//! A single check or claim. A claim can wait for an open claim of the same key.
+//! Handles a single check or claim. With `wait_ms`, a claim waits while another consumer has an open claim of the same key.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -107,8 +107,8 @@ async fn respond(
     };
     match result {
         Ok(decision) => {
-            service.decisions.count_decisions(&policy.topic, call.op, std::iter::once((request, &decision)));
-            service.decisions.record_duration(call.op, decision.tier, call.started.elapsed());
+            service.decision_metrics.count_decisions(&policy.topic, call.op, std::iter::once((request, &decision)));
+            service.decision_metrics.record_duration(call.op, decision.tier, call.started.elapsed());
             let mut response = ok(&full_body(service, policy, Some(&decision), request));
             add_replay_headers(&mut response, policy, &decision);
             Ok(response)
@@ -135,7 +135,7 @@ async fn decide_and_wait(
     let service = call.service;
     let capped = |limit: Instant| caller_deadline.map_or(limit, |deadline| deadline.min(limit));
     let until = capped(Instant::now() + Duration::from_millis(wait_ms));
-    // The first attempt is not part of the wait. As without `wait_ms`, its grant stands even if the caller disconnects.
+    // The first attempt is not part of the wait. As without `wait_ms`, a `first` verdict stands even if the caller disconnects.
     let initial = decide(call, policy, request).await?;
     let is_disconnected = || connections::has_closed(call.http);
     let poll = async || {

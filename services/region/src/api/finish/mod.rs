@@ -23,7 +23,7 @@ use self::response::{response_body, unenforced_body};
 use super::ok;
 use crate::auth::quota;
 use crate::http::body;
-use crate::http::counted::Counted;
+use crate::http::counted::CountedArray;
 use crate::http::problem::Problem;
 use crate::service::Service;
 use crate::wire::{
@@ -107,12 +107,12 @@ async fn single<R: FinishRequest>(request: &HttpRequest, payload: Payload, servi
     let body = body::read(request, payload, service.limits().body_bytes).await.map_err(add_retry_hint::<R>)?;
     let item: R = body::parse(&body, service.limits().json_depth).map_err(add_retry_hint::<R>)?;
     let (token, op) = parse_item(service, &caller, &item)?;
-    caller.charge_keys(quota::Kind::Finish, 1)?;
+    caller.charge_keys(quota::QuotaKind::Finish, 1)?;
     if is_placeholder(&token) {
         return Ok(ok(&unenforced_body(&op)));
     }
     let outcome = service.store.claims().finish(vec![(token.clone(), op.clone())], deadline).await.pop().expect("one result per operation");
-    service.decisions.record_duration(R::OP, Tier::Warm, started.elapsed());
+    service.decision_metrics.record_duration(R::OP, Tier::Warm, started.elapsed());
     response_body(service, &token, &op, R::OP, outcome).map(|body| ok(&body))
 }
 
@@ -120,23 +120,23 @@ async fn batch<R: FinishRequest, B: DeserializeOwned>(
     request: &HttpRequest,
     payload: Payload,
     service: &Service,
-    items: impl FnOnce(B) -> Counted<Box<RawValue>>,
+    items: impl FnOnce(B) -> CountedArray<Box<RawValue>>,
 ) -> Result<HttpResponse, Problem> {
     let started = Instant::now();
     let caller = service.caller(request).await?;
     caller.needs(Role::Use)?;
     let deadline = service.deadline_of(request)?;
     let body = body::read(request, payload, service.limits().body_bytes).await.map_err(add_retry_hint::<R>)?;
-    let Counted { elements: items, count } = items(body::parse::<B>(&body, service.limits().json_depth).map_err(add_retry_hint::<R>)?);
+    let CountedArray { elements: items, count } = items(body::parse::<B>(&body, service.limits().json_depth).map_err(add_retry_hint::<R>)?);
     service.check_batch(count)?;
-    caller.charge_keys(quota::Kind::Finish, items.len())?;
+    caller.charge_keys(quota::QuotaKind::Finish, items.len())?;
     let parse_raw = |raw: &RawValue| {
         parse_item::<R>(service, &caller, &body::parse(raw.get().as_bytes(), service.limits().json_depth).map_err(add_retry_hint::<R>)?)
     };
     let parsed: Vec<Result<(ClaimToken, FinishOp), Problem>> = items.iter().map(|raw| parse_raw(raw)).collect();
     let operations = parsed.iter().flatten().filter(|(token, _)| !is_placeholder(token)).cloned().collect();
     let mut outcomes = service.store.claims().finish(operations, deadline).await.into_iter();
-    service.decisions.record_duration(R::OP, Tier::Warm, started.elapsed());
+    service.decision_metrics.record_duration(R::OP, Tier::Warm, started.elapsed());
     let results = parsed
         .iter()
         .map(|item| {
@@ -151,7 +151,8 @@ async fn batch<R: FinishRequest, B: DeserializeOwned>(
     Ok(ok(&FinishBatchResponse { results }))
 }
 
-/// Returns whether this token stands for no claim. A topic in observe mode returns `first` with such a token in place of any other verdict.
+/// Returns whether the token is a placeholder without a claim. A topic in observe mode blocks no duplicates: it replaces every other
+/// verdict with `first` and such a token.
 fn is_placeholder(token: &ClaimToken) -> bool {
     token.fence == Fence(0)
 }

@@ -85,7 +85,7 @@ impl FinishRequest for ExtendRequest {
     }
 }
 
-/// Parses an inbox receipt: 64 opaque bits with which a consumer names the table in its own database that has the key's row.
+/// Parses an inbox receipt. A consumer can record a key in an inbox table in its own database, and these 64 opaque bits name that table.
 fn parse_receipt(text: &str, outcome: Outcome) -> Result<InboxReceipt, Problem> {
     if outcome == Outcome::Failed {
         return Err(Problem::field("/inbox_receipt", "is not allowed with outcome failed, because failed work commits no inbox row"));

@@ -34,13 +34,14 @@ fn enforced_body(
     counted_op: Op,
     outcome: Result<FinishOutcome, Rejection>,
 ) -> Result<FinishResponse, Problem> {
-    let count = |counted| service.decisions.count(&token.topic, token.home, counted_op, counted, Tier::Warm);
+    let count = |counted| service.decision_metrics.count(&token.topic, token.home, counted_op, counted, Tier::Warm);
     match outcome {
         Err(rejection) => {
             let problem = service.add_home_name(Problem::from_rejection(rejection), token.home);
             service.count_undecided(&token.topic, token.home, None, counted_op, problem.code);
             Err(problem)
         }
+        // An extension with `not_happened` starts the key's next attempt. If no attempt is left, it releases the claim instead.
         Ok(FinishOutcome::Applied { record, .. }) if matches!(op, FinishOp::Extend { .. }) && record.state == State::Released => {
             count(VerdictLabel::Applied);
             let detail = "the work did not happen, but the key has reached max_attempts; it is now exhausted";
@@ -62,6 +63,7 @@ fn enforced_body(
                 .with("outcome", record.outcome.as_str())
                 .with("fence", record.fence.to_string()))
         }
+        // A fallback home granted this claim in place of the key's own home, which has granted the key too.
         Ok(FinishOutcome::LeaseLost { conflict: Some(conflict), .. }) => {
             count(VerdictLabel::LeaseLost);
             let detail = "the key's home region also granted this key, and its grant takes precedence; nothing was changed";
@@ -75,8 +77,8 @@ fn enforced_body(
     }
 }
 
-/// Builds the response to an operation that succeeded at the home's time `at_ms`.
-/// `holds` returns whether the topic has `on_failure: hold`.
+/// Builds the response to an operation that succeeded at the home's time `at_ms`. `replayed` is true for a retry that changed nothing.
+/// `holds` returns whether the topic has `on_failure: hold`, which leaves a failed key in doubt.
 fn applied_body(op: &FinishOp, record: &Record, replayed: bool, at_ms: i64, holds: impl Fn() -> bool) -> FinishResponse {
     let mut body =
         FinishResponse { state: state_name(record.state), replayed, expires_at: time_text(record.expires_ms), ..FinishResponse::default() };

@@ -1,4 +1,5 @@
-//! The alerts about keys that need an operator: held or abandoned claims, and conflicts (keys that two regions accepted).
+//! The console's alerts about keys that need an operator: claims that are in doubt (the work's outcome is unknown), exhausted (out of
+//! attempts), lapsed (the lease expired) or old, and conflicts (keys that two regions accepted).
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ use crate::console::formatting::{duration_text, pluralize};
 use crate::console::links::with_query;
 use crate::console::overview::{Deployment, Home};
 
-/// The threshold of `DedupOpenClaimsAgeing`.
+/// An open claim older than this raises an alert, as in the Prometheus rule `DedupOpenClaimsAgeing`.
 const AGE_MS_MAX: i64 = 12 * 3_600_000;
 
 /// An alert about the claims in one state.
@@ -22,7 +23,7 @@ struct Rule {
     count: fn(&ClaimCounts) -> i64,
     /// How many claims of a topic are normal.
     tolerated: i64,
-    /// Follows the number of claims.
+    /// The words after the number of claims in the alert's summary.
     condition: &'static str,
     advice: &'static str,
 }
@@ -60,17 +61,17 @@ pub(super) async fn alerts(deployment: &Deployment<'_>) -> Vec<Alert> {
     for home in deployment.homes {
         let Some(snapshot) = &home.snapshot else { continue };
         let topics: Vec<_> = snapshot.figures.claims_by_topic.iter().filter(|(topic, _)| deployment.shows(topic)).collect();
-        alerts.extend(RULES.iter().filter_map(|rule| of_state(deployment, &home.health.name, topics.clone(), rule)));
-        alerts.extend(ageing(&home.health.name, topics));
+        alerts.extend(RULES.iter().filter_map(|rule| state_alert(deployment, &home.health.name, topics.clone(), rule)));
+        alerts.extend(age_alert(&home.health.name, topics));
     }
     alerts
 }
 
-fn list(topic: &str, state: &str) -> String {
+fn claims_url(topic: &str, state: &str) -> String {
     with_query("/console/claims", [("topic", topic), ("state", state)])
 }
 
-fn of_state(deployment: &Deployment<'_>, home: &str, mut topics: Vec<&(String, ClaimCounts)>, rule: &Rule) -> Option<Alert> {
+fn state_alert(deployment: &Deployment<'_>, home: &str, mut topics: Vec<&(String, ClaimCounts)>, rule: &Rule) -> Option<Alert> {
     topics.retain(|(_, counts)| (rule.count)(counts) > rule.tolerated);
     topics.sort_by_key(|(topic, counts)| (Reverse((rule.count)(counts)), topic));
     let total = Some(topics.iter().map(|(_, counts)| (rule.count)(counts)).sum::<i64>()).filter(|total| *total > 0)?;
@@ -80,29 +81,30 @@ fn of_state(deployment: &Deployment<'_>, home: &str, mut topics: Vec<&(String, C
     let detail = |(topic, counts): &&(String, ClaimCounts)| {
         let (count, oldest) = (pluralize((rule.count)(counts), "claim"), duration_text(counts.oldest_ms));
         let text = format!("{topic}: {}{count}. The topic's oldest open claim is {oldest} old", bound(is_capped(counts)));
-        Detail { text, page: Some(list(topic, rule.state)) }
+        Detail { text, page: Some(claims_url(topic, rule.state)) }
     };
     let bound = if topics.iter().any(|(_, counts)| is_capped(counts)) { "At least " } else { "" };
     let summary = format!("{bound}{} {} in home {home}", pluralize(total, "claim"), rule.condition);
-    let (details, page) = (topics.iter().map(detail).collect(), list(deployment.topic.unwrap_or_default(), rule.state));
+    let (details, page) = (topics.iter().map(detail).collect(), claims_url(deployment.topic.unwrap_or_default(), rule.state));
     Some(Alert { details, page, ..Alert::new(Attention, rule.name, summary, rule.advice) })
 }
 
-fn ageing(home: &str, mut topics: Vec<&(String, ClaimCounts)>) -> Option<Alert> {
+fn age_alert(home: &str, mut topics: Vec<&(String, ClaimCounts)>) -> Option<Alert> {
     topics.retain(|(_, counts)| counts.oldest_ms > AGE_MS_MAX);
     topics.sort_by_key(|(_, counts)| Reverse(counts.oldest_ms));
     let (topic, counts) = topics.first()?;
     let summary = format!("The oldest open claim in home {home} is {} old", duration_text(counts.oldest_ms));
     let detail = |(topic, counts): &&(String, ClaimCounts)| Detail {
         text: format!("{topic}: {} old", duration_text(counts.oldest_ms)),
-        page: Some(list(topic, "")),
+        page: Some(claims_url(topic, "")),
     };
-    let (details, page) = (topics.iter().map(detail).collect(), list(topic, ""));
+    let (details, page) = (topics.iter().map(detail).collect(), claims_url(topic, ""));
     Some(Alert { details, page, ..Alert::new(Attention, "DedupOpenClaimsAgeing", summary, "Its owner may be stuck.") })
 }
 
 async fn conflicts(deployment: &Deployment<'_>, home: &Home) -> Option<Alert> {
     let (name, deadline) = (&home.health.name, Instant::now() + longer_in_tests(Duration::from_secs(1)));
+    // The snapshot counts the conflicts of all topics. If the page is limited to some topics, count theirs.
     let count = match (home.snapshot.as_ref()?.stats.conflicts, deployment.scope) {
         (1.., Some(topics)) => deployment.service.store.fallbacks().count_conflicts(home.id, topics, deadline).await.ok(),
         (all, _) => Some(all),

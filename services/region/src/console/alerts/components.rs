@@ -1,4 +1,5 @@
-//! The alerts about homes, their janitors, Redis and instances.
+//! The console's alerts about homes, their janitors, Redis and instances. Each instance regularly reports its health to its region's homes,
+//! and a snapshot is one read of a home's status.
 
 use dedup_store::{HomeHealth, HotTier, Standbys, WalArchive};
 
@@ -6,9 +7,10 @@ use super::Alert;
 use super::Severity::{Attention, Maintenance, Urgent};
 use crate::console::formatting::{duration_text, elapsed_text, pluralize, since_text};
 use crate::console::overview::{Deployment, Region, Snapshot};
-use crate::stats::regions::Unknown;
+use crate::stats::regions::UnknownReason;
 
-/// The threshold of `DedupLayoutWaits`.
+/// How long an open transaction may block the janitor's changes to partitions and archives (`layout_wait_ms`) before that raises an alert,
+/// as in the Prometheus rule `DedupLayoutWaits`.
 const BLOCKED_MS_MAX: i64 = 3_600_000;
 const HOME_DOWN_EFFECT: &str = "Requests for its keys return 503, except for cached duplicates and topics that choose availability.";
 const REDIS_DOWN_EFFECT: &str = "Verdicts are still correct, but more duplicates are looked up in Postgres.";
@@ -20,6 +22,7 @@ pub(super) fn alerts(deployment: &Deployment<'_>) -> Vec<Alert> {
         let HomeHealth { name, why, since, .. } = &home.health;
         match &home.snapshot {
             Some(snapshot) => alerts.extend(home_alerts(name, snapshot)),
+            // The first attempt to connect has not finished yet.
             None if !home.health.tried => {}
             None if home.health.up => {
                 let advice = "It has not returned its statistics, so it may have other alerts.";
@@ -83,9 +86,10 @@ fn home_alerts(home: &str, Snapshot { figures, server, .. }: &Snapshot) -> Vec<A
     alerts
 }
 
+/// Returns the alert about instances that have stopped reporting without a clean shutdown.
 fn silent_instances(region: &Region<'_>) -> Option<Alert> {
     let (severity, summary) = match region.silent_instances.len() {
-        _ if region.unknown == Some(Unknown::NoInstanceReports) => (Urgent, format!("No instance in {} is reporting", region.name)),
+        _ if region.unknown == Some(UnknownReason::NoInstanceReports) => (Urgent, format!("No instance in {} is reporting", region.name)),
         0 => return None,
         count => (Attention, format!("{} in {} stopped reporting", pluralize(count, "instance"), region.name)),
     };

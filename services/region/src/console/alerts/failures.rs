@@ -1,4 +1,6 @@
-//! The alerts about requests that get no verdict (503), by topic and region.
+//! The console's alerts about requests that get no verdict (503), by topic and region.
+//!
+//! A streak is a run of failures with the same topic, operation and error code, as one instance reports it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,8 +16,8 @@ use crate::console::overview::{Deployment, NOW, Region};
 
 /// Fewer failures are ordinary, as during a deploy, and clients retry them.
 const FAILURES_MIN: u64 = 5;
-/// The threshold of `DedupUndecidedFast`.
-const SHARE_MAX: f64 = 0.0144;
+/// A higher share of failed requests raises an alert, as in the Prometheus rule `DedupUndecidedFast`.
+const FAILURE_RATE_MAX: f64 = 0.0144;
 const ADVICE: &str = "Clients retry them, so their work is delayed.";
 
 /// A topic whose checks and claims are failing in a region.
@@ -26,7 +28,7 @@ pub(super) struct Failure<'a> {
     requests: u64,
 }
 
-/// Returns the worst first.
+/// Returns the topics with too many failures in the past two minutes (the period `NOW`), the worst first.
 pub(super) fn find<'a>(regions: &'a [Region<'_>]) -> Vec<Failure<'a>> {
     let mut failures = Vec::new();
     for region in regions {
@@ -37,7 +39,7 @@ pub(super) fn find<'a>(regions: &'a [Region<'_>]) -> Vec<Failure<'a>> {
             requests: counts[NOW].requests(),
         };
         let topics: Vec<Failure<'a>> = region.topics().into_iter().map(of_topic).collect();
-        let is_high = |failed, requests| failed >= FAILURES_MIN && share(failed, requests) > Some(SHARE_MAX);
+        let is_high = |failed, requests| failed >= FAILURES_MIN && share(failed, requests) > Some(FAILURE_RATE_MAX);
         // An outage can hit many quiet topics, none of which has enough failures by itself.
         let is_widespread = is_high(topics.iter().map(|topic| topic.failed).sum(), topics.iter().map(|topic| topic.requests).sum());
         failures.extend(topics.into_iter().filter(|topic| is_high(topic.failed, topic.requests) || is_widespread && topic.failed > 0));
@@ -47,14 +49,14 @@ pub(super) fn find<'a>(regions: &'a [Region<'_>]) -> Vec<Failure<'a>> {
 }
 
 pub(super) fn alerts(deployment: &Deployment<'_>, failures: &[Failure<'_>]) -> impl Iterator<Item = Alert> + use<> {
-    let of_decisions = failures.iter().map(|Failure { topic, region, failed, requests }| {
-        let streaks: Vec<_> = streaks(region).filter(|streak| streak.topic == *topic && is_decision(streak)).collect();
+    let check_and_claim_details = failures.iter().map(|Failure { topic, region, failed, requests }| {
+        let streaks: Vec<_> = streaks(region).filter(|streak| streak.topic == *topic && is_check_or_claim(streak)).collect();
         let (rate, counts) = (percent(share(*failed, *requests)), fraction_text(*failed, *requests));
         let text = format!("{topic} in {}: {rate} ({counts}){}", region.name, cause(&streaks));
         Detail { text, page: Some(links::overview(topic, region.name)) }
     });
     let alerts = [
-        (Urgent, "Checks and claims have failed with 503 in the past two minutes", of_decisions.collect()),
+        (Urgent, "Checks and claims have failed with 503 in the past two minutes", check_and_claim_details.collect()),
         (Attention, "Completions, releases, extensions or events have recently failed with 503", other_operations(deployment)),
     ];
     alerts.into_iter().filter_map(|(severity, summary, details): (_, _, Vec<Detail>)| {
@@ -67,7 +69,7 @@ pub(super) fn alerts(deployment: &Deployment<'_>, failures: &[Failure<'_>]) -> i
 fn other_operations(deployment: &Deployment<'_>) -> Vec<Detail> {
     let mut by_topic = BTreeMap::<_, Vec<_>>::new();
     for region in &deployment.regions {
-        for streak in streaks(region).filter(|streak| !is_decision(streak) && deployment.shows(&streak.topic)) {
+        for streak in streaks(region).filter(|streak| !is_check_or_claim(streak) && deployment.shows(&streak.topic)) {
             by_topic.entry((&streak.topic, region.name)).or_default().push(streak);
         }
     }
@@ -85,7 +87,7 @@ fn streaks<'a>(region: &'a Region<'_>) -> impl Iterator<Item = &'a FailureStreak
     region.instances.iter().flat_map(|instance| &instance.failures)
 }
 
-fn is_decision(streak: &FailureStreak) -> bool {
+fn is_check_or_claim(streak: &FailureStreak) -> bool {
     [Op::Check, Op::Claim].iter().any(|op| op.as_str() == streak.operation)
 }
 

@@ -1,4 +1,6 @@
-//! Finds topics whose duplicate rate in a region is far above its baseline.
+//! The console's alert about a jump: a topic's duplicate rate in a region is far above its baseline.
+//!
+//! `NOW` (the past two minutes), `HOUR` and `DAY` index a region's counts by period.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,8 +16,8 @@ use crate::console::links;
 use crate::console::overview::{DAY, Deployment, HOUR, NOW, Region};
 use crate::stats::history::{self, Points};
 
-/// The fewest recent verdicts that can make a jump. A Postgres failover alone can look like 64 verdicts: two Postgres sequences count
-/// a topic's verdicts for callers that use the SQL functions directly, and a failover makes each skip up to 32 values.
+/// A jump needs at least this many recent verdicts, because a Postgres failover alone can look like 64. Two Postgres sequences count a
+/// topic's verdicts for applications that call the SQL functions directly, and a failover makes each skip up to 32 values.
 const VERDICTS_MIN: u64 = 65;
 const BASELINE_VERDICTS_MIN: u64 = 10;
 
@@ -25,7 +27,7 @@ pub(super) struct Jump<'a> {
     pub region: &'a Region<'a>,
     now: Counts,
     baseline: Counts,
-    /// Where the baseline is from.
+    /// The words that describe the baseline in the alert: "before" or "in other regions".
     baseline_source: &'static str,
 }
 
@@ -90,7 +92,7 @@ pub(super) async fn alert(deployment: &Deployment<'_>, jumps: &[Jump<'_>]) -> Op
     let page = links::overview(jumps.first()?.topic, jumps[0].region.name);
     let deadline = Instant::now() + longer_in_tests(Duration::from_secs(1));
     let detail = async |(index, jump): (usize, &Jump<'_>)| {
-        // Only the lines that the alert shows are worth a query.
+        // Query the start of a jump only if the alert has room to show it.
         let start =
             if index < DETAILS_MAX && jump.region.unknown.is_none() { start_text(deployment, jump, deadline).await } else { String::new() };
         Detail { text: format!("{jump}{start}{}", jump.main_source()), page: Some(links::overview(jump.topic, jump.region.name)) }

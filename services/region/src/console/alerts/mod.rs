@@ -12,7 +12,7 @@ use super::formatting::pluralize;
 use super::overview::{Deployment, Home};
 use super::runbook;
 use super::sanitize::sanitize;
-use crate::stats::regions::Unknown;
+use crate::stats::regions::UnknownReason;
 
 /// How many items an alert lists, because an incident can affect hundreds of topics.
 const DETAILS_MAX: usize = 5;
@@ -53,7 +53,7 @@ impl Alert {
         Self { severity, name, summary, details: Vec::new(), advice, page: "#components".into() }
     }
 
-    /// Adds lines that lead to no page.
+    /// Sets details that have no link.
     fn with_notes(self, notes: impl IntoIterator<Item = String>) -> Self {
         Self { details: notes.into_iter().map(|text| Detail { text, page: None }).collect(), ..self }
     }
@@ -84,16 +84,16 @@ impl<'a> Alerts<'a> {
         }
     }
 
-    /// Screen readers announce only the heading, because the durations in the list change constantly.
+    /// Renders the alerts. Screen readers announce only the heading, because the durations in the list change constantly.
     pub fn render(&self, deployment: &Deployment<'_>) -> Markup {
-        let starting = deployment.regions.iter().filter(|region| region.unknown.is_some_and(|why| why != Unknown::NoInstanceReports));
+        let starting = deployment.regions.iter().filter(|region| region.unknown.is_some_and(|why| why != UnknownReason::NoInstanceReports));
         let starting: Vec<&str> = starting.map(|region| region.name).collect();
-        let hides_archive =
+        let has_unknown_wal_archive =
             |home: &&Home| home.snapshot.as_ref().is_some_and(|snapshot| snapshot.server.wal_archive == WalArchive::Unknown);
         let (mark, heading) = match self.list.first() {
             Some(worst) => (if worst.severity == Severity::Urgent { "bad" } else { "busy" }, pluralize(self.list.len(), "active alert")),
             None if !starting.is_empty() => ("none", format!("Waiting for the first reports from {}", starting.join(", "))),
-            None if let Some(home) = deployment.homes.iter().find(hides_archive) => {
+            None if let Some(home) = deployment.homes.iter().find(has_unknown_wal_archive) => {
                 ("none", format!("No active alerts, but the state of the WAL archive of home {} is unknown", home.health.name))
             }
             None => ("good", "No active alerts".to_owned()),

@@ -1,4 +1,6 @@
-//! Renders the health of each region's instances, Redis, homes and janitors.
+//! Renders the overview's table with the health of each region's instances, Redis, homes and janitors.
+//!
+//! Instances regularly report their health to their region's homes. A snapshot is one read of a home's status.
 
 use dedup_store::{HomeHealth, HotTier, Standbys, WalArchive};
 use maud::{Markup, html};
@@ -7,7 +9,8 @@ use super::{Deployment, Home, Region, Snapshot};
 use crate::console::formatting::{duration_text, elapsed_text, since_text};
 use crate::console::sanitize::sanitize;
 
-/// A shorter wait for an open transaction is ordinary.
+/// The janitor is shown as blocked once an open transaction has delayed its changes to partitions and archives (`layout_wait_ms`) for this
+/// long. Shorter waits are normal.
 const BLOCKED_MS_MIN: i64 = 60_000;
 
 pub fn render(deployment: &Deployment<'_>) -> Markup {
@@ -34,7 +37,7 @@ pub fn render(deployment: &Deployment<'_>) -> Markup {
     }
 }
 
-/// `mark` is the CSS class of the badge. Only what is known to work is `good`.
+/// Renders one component. `mark` is the CSS class of its badge, which is `good` only if the component is known to work.
 fn row(name: &str, mark: &str, label: &str, detail: &str) -> Markup {
     html! { tr { th scope="row" { (name) } td { span.mark.(mark) { (label) } " " (sanitize(detail)) } } }
 }
@@ -83,6 +86,7 @@ fn home_rows(Home { health, snapshot, .. }: &Home) -> Markup {
 }
 
 fn janitor(name: &str, Snapshot { figures, server, .. }: &Snapshot) -> Markup {
+    // A rotation replaces the open segment, which is the Postgres partition that receives new keys.
     let rotated = format!("last rotation {} ago", duration_text(figures.open_segment_ms));
     let failing: Vec<&str> = figures.failing_tasks.iter().map(|failure| failure.task.as_str()).collect();
     if !server.has_janitor {

@@ -1,4 +1,4 @@
-//! What the visitor has chosen to see on the overview. It is all in the address, so that a link shows the same page.
+//! The filters of the console's overview: topic, region, period, name and page. All are in the URL, so that a link shows the same page.
 
 use actix_web::HttpRequest;
 use maud::{Markup, html};
@@ -9,14 +9,14 @@ use crate::http::problem::{Code, Problem};
 use crate::http::query::{Params, parameter};
 use crate::service::Service;
 
-/// Each period's value in the address, and its name, in the order of a region's counts.
+/// Each period's value in the URL, and its name. The indexes are `NOW`, `HOUR` and `DAY`.
 pub const PERIODS: [(&str, &str); 3] = [("", "Now"), ("1h", "1 hour"), ("24h", "24 hours")];
 
 pub struct Filters {
     params: Params,
     /// An index of [`PERIODS`].
     pub period: usize,
-    /// The page of the grid, from 1.
+    /// The page of the grid (the table of topics or groups by region), from 1.
     pub page: usize,
 }
 

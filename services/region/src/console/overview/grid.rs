@@ -1,4 +1,7 @@
-//! The grid of topics by regions, or of one topic's consumer groups by regions, with the worst row first.
+//! Renders the overview's grid of duplicate rates: topics by regions, or one topic's consumer groups by regions, the worst row first.
+//!
+//! A `Source` is the sender of requests: a consumer group, the groups beyond the limit, or SQL callers (applications that call a home's SQL
+//! functions directly). A region is `unknown` if its counts are incomplete.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -25,7 +28,7 @@ struct Row<'a> {
     topic: &'a str,
     /// `None` for a whole topic.
     source: Option<Source<'a>>,
-    /// By the index of the region.
+    /// The counts of each region, for the periods `NOW`, `HOUR` and `DAY`.
     cells: Vec<[Counts; 3]>,
 }
 
@@ -39,8 +42,8 @@ impl Row<'_> {
         }
     }
 
-    /// Returns the highest duplicate rate of any region, in steps of 5%, so that rows do not move with every refresh. Ten imaginary new
-    /// keys keep one duplicate in two requests from ranking high.
+    /// Returns the highest duplicate rate of any region, in steps of 5%, so that rows do not move with every refresh. The denominator is
+    /// padded by 10, so that a row with few requests, such as one duplicate in two, does not rank high.
     fn rank(&self, period: usize) -> u64 {
         let rank = |counts: &Counts| counts.of(Verdict::Duplicate) * 20 / (counts.of(Verdict::Duplicate) + counts.of(Verdict::First) + 10);
         self.cells.iter().map(|counts| rank(&counts[period])).max().unwrap_or_default()
@@ -156,7 +159,7 @@ fn table_row(row: &Row<'_>, regions: &[&Region<'_>], alerts: &Alerts<'_>, filter
     }
 }
 
-/// Tells a new user how to get the first figures.
+/// Renders the empty grid, with instructions for sending a first request.
 fn no_requests(deployment: &Deployment<'_>, regions: &[&Region<'_>]) -> Markup {
     let service = deployment.service;
     let has_topics = service.store.topics().names().iter().any(|topic| topic.machine().is_none() && deployment.shows(topic.as_str()));

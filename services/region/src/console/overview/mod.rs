@@ -17,7 +17,7 @@ use maud::{Markup, PreEscaped, html};
 use serde_json::json;
 
 use self::filters::Filters;
-use self::renderings::Inputs;
+use self::renderings::CacheKey;
 pub use self::renderings::Renderings;
 pub use self::snapshots::{DAY, HOUR, Home, NOW, Region, Snapshot, Snapshots};
 use super::alerts::Alerts;
@@ -52,7 +52,7 @@ impl Deployment<'_> {
     }
 }
 
-/// Returns the part of the overview that changes.
+/// Returns the part of the overview that `console.js` refreshes, from the cache if possible.
 async fn live_part(service: &Service, console: &Console, visitor: &Visitor, filters: &Filters) -> Result<Bytes, Problem> {
     let topics = scope(service, visitor, filters.topic()).await?;
     let homes = console.snapshots.get(service).await;
@@ -64,7 +64,7 @@ async fn live_part(service: &Service, console: &Console, visitor: &Visitor, filt
         let deployment = Deployment { service, homes: &homes, regions, scope, topic: filters.topic() };
         Bytes::from(live_view(&deployment, &Alerts::of(&deployment).await, filters).into_string())
     };
-    Ok(console.renderings.get(Inputs { topics: topics.clone(), address: filters.link(&[]), up }, render).await)
+    Ok(console.renderings.get(CacheKey { topics: topics.clone(), address: filters.link(&[]), up }, render).await)
 }
 
 fn live_view(deployment: &Deployment<'_>, alerts: &Alerts<'_>, filters: &Filters) -> Markup {
@@ -105,24 +105,24 @@ pub async fn page(request: HttpRequest, service: Data<Service>, console: Data<Co
     Ok(layout::ok(layout::page(&service, &visitor, Tab::Overview, &content)))
 }
 
-/// Returns the part of the page that the script refreshes.
+/// Serves [`live_part`] on its own, for a refresh.
 pub async fn live(request: HttpRequest, service: Data<Service>, console: Data<Console>) -> Result<HttpResponse, PageError> {
     let visitor = authenticate(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
-    Ok(layout::part(live_part(&service, &console, &visitor, &Filters::read(&request, &service)?).await?))
+    Ok(layout::ok_html(live_part(&service, &console, &visitor, &Filters::read(&request, &service)?).await?))
 }
 
-/// Returns the chart's data: each region's first and duplicate verdicts, after the start time of each step.
+/// Returns the chart's data: each region's numbers of `first` and `duplicate` verdicts per time step, with the step's start.
 pub async fn chart(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, PageError> {
     let visitor = authenticate(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
     let params = Params::read(&request, &["topic", "period"])?;
-    let (scope, minutes) = (service.scope(&visitor.caller, params.get("topic"))?, parse_period(&params)?.unwrap_or(60));
+    let (scope, minutes) = (service.visible_topics(&visitor.caller, params.get("topic"))?, parse_period(&params)?.unwrap_or(60));
     let deadline = Instant::now() + READ_TIMEOUT;
-    let _permit = service.lists.acquire(&request, deadline).await?;
+    let _permit = service.list_limit.acquire(&request, deadline).await?;
     let history = history::read(&service.store, scope.as_deref(), None, minutes, deadline).await;
     let mut regions = Vec::from_iter(history.regions);
     regions.sort_by_key(|(name, _)| service.store.table().iter().position(|(_, home)| home.region == *name));
     let regions = regions.into_iter().map(|(name, points)| json!({ "name": name, "counts": points.map(Vec::from_iter) }));
-    Ok(layout::data(&json!({ "now_ms": history.now_ms, "step_ms": history.step_ms, "regions": regions.collect::<Vec<_>>() })))
+    Ok(layout::ok_json(&json!({ "now_ms": history.now_ms, "step_ms": history.step_ms, "regions": regions.collect::<Vec<_>>() })))
 }

@@ -1,6 +1,7 @@
 //! Renders the totals of the overview: the headline figures, and the tables by region, verdict and tier.
 //!
-//! `NOW`, `HOUR` and `DAY` index a region's counts by period. A region is `unknown` if its counts are incomplete.
+//! `NOW`, `HOUR` and `DAY` index a region's counts by period. A region is `unknown` if its counts are incomplete, and has a gap if an
+//! instance failed before it reported its last requests. A tier is where a duplicate was found: memory, Redis, Postgres or an archive.
 
 use dedup_core::{Tier, Verdict};
 use dedup_store::{Counts, Statistic};
@@ -79,7 +80,7 @@ pub fn chart() -> Markup {
     }
 }
 
-/// For one topic, a region that has served keys of other homes also gets a row for each home.
+/// Renders the duplicate rate of each region. For one topic, a region that has served keys of other homes also gets a row for each home.
 pub fn regions(regions: &[&Region<'_>], filters: &Filters) -> Markup {
     let cells = |counts: [Counts; 3]| html! { @for counts in &counts { td.n { (rate_with_counts(counts)) } } };
     html! {
@@ -118,13 +119,13 @@ pub fn verdicts(regions: &[&Region<'_>], period: usize) -> Markup {
         section #verdicts {
             h2 { "Verdicts, " (period_text(period)) }
             table {
-                @for (name, counter) in usual.into_iter().chain(rare.filter(|(_, counter)| counts[*counter] > 0)) {
+                @for (name, statistic) in usual.into_iter().chain(rare.filter(|(_, statistic)| counts[*statistic] > 0)) {
                     tr {
                         th scope="row" { (name) }
-                        td.n { (grouped(counts[counter])) }
-                        td.n { (per_second(regions, period, |counts| counts[counter])) "/s" }
+                        td.n { (grouped(counts[statistic])) }
+                        td.n { (per_second(regions, period, |counts| counts[statistic])) "/s" }
                     }
-                    @if counter == Statistic::Verdict(Verdict::Duplicate) { (tiers(&counts)) }
+                    @if statistic == Statistic::Verdict(Verdict::Duplicate) { (tiers(&counts)) }
                 }
             }
         }
@@ -136,6 +137,7 @@ fn tiers(counts: &Counts) -> Markup {
     let tiers = [("memory", Tier::Local), ("Redis", Tier::Hot), ("Postgres", Tier::Warm), ("an archive", Tier::Cold)];
     let tiers = tiers.map(|(name, tier)| (format!("found in {name}"), counts[Statistic::DuplicateIn(tier)]));
     let all = counts.of(Verdict::Duplicate);
+    // The rest are from SQL callers (applications that call a home's SQL functions directly), which are not counted by tier.
     let of_sql = ("of SQL callers".to_owned(), all.saturating_sub(tiers.iter().map(|(_, count)| count).sum()));
     html! {
         @for (name, count) in tiers.into_iter().chain([of_sql]).filter(|(_, count)| *count > 0) {

@@ -11,9 +11,9 @@ const TTL: Duration = Duration::from_millis(900);
 /// The number of cached renderings.
 const ENTRIES_MAX: usize = 16;
 
-/// What a rendering depends on, apart from time.
+/// Everything that the HTML depends on, apart from time.
 #[derive(PartialEq, Eq)]
-pub struct Inputs {
+pub struct CacheKey {
     /// The topics shown. `None` means all.
     pub topics: Option<Vec<String>>,
     /// The page's address, with its filters.
@@ -23,8 +23,8 @@ pub struct Inputs {
 }
 
 struct Rendering {
-    inputs: Inputs,
-    began: Instant,
+    key: CacheKey,
+    created_at: Instant,
     html: Arc<OnceCell<Bytes>>,
 }
 
@@ -33,20 +33,20 @@ struct Rendering {
 pub struct Renderings(Mutex<Vec<Rendering>>);
 
 impl Renderings {
-    /// Returns the overview for these inputs. Only the first of concurrent viewers calls `render`.
-    pub async fn get(&self, inputs: Inputs, render: impl AsyncFnOnce() -> Bytes) -> Bytes {
-        self.slot(inputs).get_or_init(|| render()).await.clone()
+    /// Returns the overview for this key. Only the first of concurrent viewers calls `render`.
+    pub async fn get(&self, key: CacheKey, render: impl AsyncFnOnce() -> Bytes) -> Bytes {
+        self.slot(key).get_or_init(|| render()).await.clone()
     }
 
-    fn slot(&self, inputs: Inputs) -> Arc<OnceCell<Bytes>> {
+    fn slot(&self, key: CacheKey) -> Arc<OnceCell<Bytes>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|rendering| rendering.began.elapsed() < TTL);
-        if let Some(fresh) = all.iter().find(|rendering| rendering.inputs == inputs) {
+        all.retain(|rendering| rendering.created_at.elapsed() < TTL);
+        if let Some(fresh) = all.iter().find(|rendering| rendering.key == key) {
             return Arc::clone(&fresh.html);
         }
         let html = Arc::default();
         if all.len() < ENTRIES_MAX {
-            all.push(Rendering { inputs, began: Instant::now(), html: Arc::clone(&html) });
+            all.push(Rendering { key, created_at: Instant::now(), html: Arc::clone(&html) });
         }
         html
     }

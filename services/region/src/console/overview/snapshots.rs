@@ -12,13 +12,13 @@ use tokio::sync::Mutex;
 use crate::service::Service;
 use crate::stats::{DAY_MINUTES, READ_TIMEOUT, regions};
 
-/// The periods of the overview, and their indexes. "Now" is the previous minute and the current one.
+/// The periods over which the overview counts requests, and their indexes. "Now" is the previous minute and the current one.
 const PERIOD_MINUTES: [i32; 3] = [1, 60, DAY_MINUTES];
 pub const NOW: usize = 0;
 pub const HOUR: usize = 1;
 pub const DAY: usize = 2;
 
-/// A region with the periods of the overview.
+/// A region's statistics for those three periods.
 pub type Region<'a> = regions::Region<'a, 3>;
 
 /// A snapshot is reused for a multiple of the time that it took to read, which bounds the load on the home.
@@ -63,7 +63,7 @@ impl Snapshots {
         Self(homes.iter().map(|_| Slot::default()).collect())
     }
 
-    /// Returns the homes in the order of the home table.
+    /// Returns each home with its snapshot, in configuration order.
     pub async fn get(&self, service: &Service) -> Vec<Home> {
         let snapshots = join_all(service.store.table().iter().zip(&self.0).map(|((home, _), slot)| slot.get(service, home))).await;
         let homes = service.store.table().iter().zip(service.store.homes().health()).zip(snapshots);

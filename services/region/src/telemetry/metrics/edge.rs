@@ -1,4 +1,5 @@
-//! Metrics for requests rejected by access control or quotas, configuration reloads and the TLS certificate.
+//! Metrics of the service's edge, in front of the store: requests rejected by access control or quotas, configuration reloads and the TLS
+//! certificate.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ const REJECTION_CODES: [Code; 6] = [
 const LOG_LINES_PER_SECOND: NonZeroU32 = NonZeroU32::new(5).expect("not 0");
 
 /// The counters of rejections and reloads. Their series start at 0.
-pub struct Edge {
+pub struct EdgeMetrics {
     rejections: [RejectionCounter; REJECTION_CODES.len()],
     /// The failed reloads, then the applied ones.
     reloads: [BoundCounter<u64>; 2],
@@ -37,7 +38,7 @@ struct RejectionCounter {
     suppressed: AtomicU64,
 }
 
-impl Edge {
+impl EdgeMetrics {
     pub fn new(meter: &Meter, region: &str) -> Self {
         let rejected = meter
             .u64_counter("dedup_refused_calls")
@@ -63,7 +64,7 @@ impl Edge {
     }
 
     /// Counts a rejected request. If it should be logged, returns the number of log lines suppressed since the previous one.
-    pub fn rejected(&self, code: Code) -> Option<u64> {
+    pub fn count_rejection(&self, code: Code) -> Option<u64> {
         let counter = &self.rejections[REJECTION_CODES.iter().position(|other| *other == code)?];
         counter.count.add(1);
         if counter.log_limiter.check().is_err() {
@@ -74,7 +75,7 @@ impl Edge {
     }
 
     /// Counts a configuration reload by its result.
-    pub fn reloaded(&self, applied: bool) {
+    pub fn count_reload(&self, applied: bool) {
         self.reloads[usize::from(applied)].add(1);
     }
 }

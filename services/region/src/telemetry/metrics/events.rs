@@ -1,4 +1,5 @@
-//! Counts state machine events by home and verdict. Machines count towards `telemetry.topics_max`.
+//! Counts the events applied to state machines, by home and verdict. A machine is stored as a topic, so it counts towards
+//! `telemetry.topics_max`, the limit on topics with their own label.
 
 use std::array;
 
@@ -7,7 +8,7 @@ use dedup_store::{EventDecision, Rejection};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::BoundCounter;
 
-use super::{Decisions, OTHER_TOPICS, Series, TopicMetrics};
+use super::{DecisionMetrics, OTHER_TOPICS, Series, TopicMetrics};
 use crate::http::problem::Problem;
 use crate::stats::failures::EVENT;
 
@@ -20,20 +21,20 @@ const UNDECIDED: usize = VERDICTS + 1;
 /// The counters of one machine and home: one for each verdict, then [`REPLAYED`] and [`UNDECIDED`].
 pub(super) type EventCounts = [Series; VERDICTS + 2];
 
-fn verdict_label(at: usize) -> &'static str {
-    match at {
+fn verdict_label(index: usize) -> &'static str {
+    match index {
         REPLAYED => "replayed",
         UNDECIDED => "undecided",
         verdict => EventVerdict::ALL[verdict].as_str(),
     }
 }
 
-impl Decisions {
+impl DecisionMetrics {
     /// Counts a machine's events by home and result. Invalid requests are not counted.
     pub fn count_events<'a>(&self, machine: &Topic, results: impl Iterator<Item = (HomeId, &'a Result<EventDecision, Rejection>)>) {
         let cells = self.cells(machine);
         for (home, result) in results {
-            let at = match result {
+            let index = match result {
                 Err(rejection) if rejection.kind.is_invalid_request() => continue,
                 Err(rejection) => {
                     self.failures.add(machine, EVENT, Problem::from_rejection(*rejection).code);
@@ -42,7 +43,7 @@ impl Decisions {
                 Ok(event) if event.replayed => REPLAYED,
                 Ok(event) => event.verdict as usize,
             };
-            self.event_counts(machine, &cells, home)[at].add(1, || self.event_series(machine, &cells, home, at));
+            self.event_counts(machine, &cells, home)[index].add(1, || self.event_series(machine, &cells, home, index));
         }
     }
 
@@ -50,16 +51,16 @@ impl Decisions {
     pub(super) fn event_counts<'a>(&self, machine: &Topic, cells: &'a TopicMetrics, home: HomeId) -> &'a EventCounts {
         cells.events[usize::from(home.0)].get_or_init(|| {
             let counts: EventCounts = array::from_fn(|_| Series::default());
-            counts.iter().enumerate().for_each(|(at, count)| count.add(0, || self.event_series(machine, cells, home, at)));
+            counts.iter().enumerate().for_each(|(index, count)| count.add(0, || self.event_series(machine, cells, home, index)));
             Box::new(counts)
         })
     }
 
-    fn event_series(&self, machine: &Topic, cells: &TopicMetrics, home: HomeId, at: usize) -> BoundCounter<u64> {
+    fn event_series(&self, machine: &Topic, cells: &TopicMetrics, home: HomeId, index: usize) -> BoundCounter<u64> {
         // A machine beyond `topics_max` shares the counters labelled `other`.
         let name = machine.machine().filter(|_| *cells.label == *machine.as_str()).unwrap_or(OTHER_TOPICS);
         let home = KeyValue::new("home_region", self.homes.get(home).name.clone());
         let [machine, region] = [KeyValue::new("machine", name.to_owned()), KeyValue::new("region", self.region.clone())];
-        self.counters.events.bind(&[home, machine, region, KeyValue::new("verdict", verdict_label(at))])
+        self.instruments.events.bind(&[home, machine, region, KeyValue::new("verdict", verdict_label(index))])
     }
 }

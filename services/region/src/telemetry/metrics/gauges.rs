@@ -8,16 +8,16 @@ use dedup_store::{Fallbacks, Figures, HomeFigures, Homes, HotTier, LocalTier, Wa
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrument, Meter};
 
-use crate::dispatch::waiting::Waiting;
-use crate::http::backpressure::Unsent;
+use crate::dispatch::waiting::WaitingClaims;
+use crate::http::backpressure::UnsentResponses;
 use crate::http::connections::Connections;
 
 /// The data sources of the gauges.
 #[derive(Clone)]
-pub struct Sources {
+pub struct GaugeSources {
     pub region: String,
     pub homes: Homes,
-    /// The state of this region's homes as fallbacks, which decide keys in place of another home.
+    /// The state of this region's homes as fallbacks, which return verdicts in place of another home, as during its outage.
     pub fallbacks: Fallbacks,
     pub local: LocalTier,
     pub hot: Option<HotTier>,
@@ -31,7 +31,7 @@ pub struct Sources {
 
 type Observer<'a> = &'a dyn AsyncInstrument<u64>;
 
-impl Sources {
+impl GaugeSources {
     fn region(&self) -> KeyValue {
         KeyValue::new("region", self.region.clone())
     }
@@ -68,8 +68,8 @@ pub(super) fn seconds(ms: i64) -> f64 {
     ms.max(0) as f64 / 1000.0
 }
 
-/// Registers the metrics of background tasks, tiers, homes and SQL callers.
-pub fn watch_tiers(meter: &Meter, sources: &Sources) {
+/// Registers the metrics of background tasks, tiers, homes and SQL callers (applications that call a home's SQL functions directly).
+pub fn watch_tiers(meter: &Meter, sources: &GaugeSources) {
     let region = sources.region();
     meter
         .u64_observable_counter("dedup_task_panics")
@@ -87,7 +87,13 @@ pub fn watch_tiers(meter: &Meter, sources: &Sources) {
 }
 
 /// Registers the gauges of client connections, unsent responses and waiting claims.
-pub fn watch_edges(meter: &Meter, region: &str, connections: &Arc<Connections>, unsent: &Arc<Unsent>, waiting: &Arc<Waiting>) {
+pub fn watch_http_load(
+    meter: &Meter,
+    region: &str,
+    connections: &Arc<Connections>,
+    unsent: &Arc<UnsentResponses>,
+    waiting: &Arc<WaitingClaims>,
+) {
     let figure = |name: &'static str, unit: &'static str, help: &'static str, value: Box<dyn Fn() -> usize + Send + Sync>| {
         let region = KeyValue::new("region", region.to_owned());
         let callback = move |observer: Observer<'_>| observer.observe(value() as u64, std::slice::from_ref(&region));
@@ -107,9 +113,9 @@ pub fn watch_edges(meter: &Meter, region: &str, connections: &Arc<Connections>, 
 
 fn gauge(
     meter: &Meter,
-    sources: &Sources,
+    sources: &GaugeSources,
     (name, unit, help): (&'static str, &'static str, &'static str),
-    callback: impl Fn(&Sources, Observer<'_>) + Send + Sync + 'static,
+    callback: impl Fn(&GaugeSources, Observer<'_>) + Send + Sync + 'static,
 ) {
     let sources = sources.clone();
     let built = meter.u64_observable_gauge(name).with_description(help).with_callback(move |observer| callback(&sources, observer));
@@ -120,7 +126,7 @@ fn gauge(
     };
 }
 
-fn tiers(meter: &Meter, sources: &Sources) {
+fn tiers(meter: &Meter, sources: &GaugeSources) {
     gauge(meter, sources, ("dedup_tier_up", "", "1 while requests to the tier can succeed, otherwise 0"), |s, observer| {
         for home in s.homes.health() {
             observer.observe(u64::from(home.up), &s.of_tier("warm", &home.name));
@@ -169,7 +175,7 @@ fn tiers(meter: &Meter, sources: &Sources) {
         .build();
 }
 
-fn homes(meter: &Meter, sources: &Sources) {
+fn homes(meter: &Meter, sources: &GaugeSources) {
     gauge(meter, sources, ("dedup_topic_observed", "", "1 for each topic in observe mode"), |s, observer| {
         for topic in s.homes.observed_topics() {
             observer.observe(1, &[s.region(), KeyValue::new("topic", topic.to_string())]);
@@ -226,7 +232,7 @@ fn homes(meter: &Meter, sources: &Sources) {
         .build();
 }
 
-fn janitor_tasks(meter: &Meter, sources: &Sources) {
+fn janitor_tasks(meter: &Meter, sources: &GaugeSources) {
     let help = "1 if the last run of a janitor's task failed; aggregate with max";
     gauge(meter, sources, ("dedup_janitor_task_failing", "", help), |s, observer| {
         s.each_home(|figures, [region, home]| {
@@ -238,7 +244,7 @@ fn janitor_tasks(meter: &Meter, sources: &Sources) {
     });
 }
 
-fn servers(meter: &Meter, sources: &Sources) {
+fn servers(meter: &Meter, sources: &GaugeSources) {
     let help = "1 if a synchronous standby of a home database in this region is not connected, or if synchronous_standby_names was \
                 emptied in the past week; aggregate with max";
     gauge(meter, sources, ("dedup_standbys_lost", "", help), |s, observer| {
@@ -255,8 +261,9 @@ fn servers(meter: &Meter, sources: &Sources) {
     });
 }
 
-/// Registers the gauges of conflicts, and of journals: the grants of a fallback home that the key's own home has not received yet.
-fn journals(meter: &Meter, sources: &Sources) {
+/// Registers the gauges of conflicts and of journals. A journal queues the grants (`first` verdicts) of a fallback home until the key's own
+/// home has received them.
+fn journals(meter: &Meter, sources: &GaugeSources) {
     let help = "Approximate number of fallback grants not yet reconciled with their home region";
     gauge(meter, sources, ("dedup_journal_entries", "", help), |s, observer| {
         for (home, state) in s.fallbacks.states() {
@@ -282,7 +289,7 @@ fn journals(meter: &Meter, sources: &Sources) {
     });
 }
 
-fn filters(meter: &Meter, sources: &Sources) {
+fn filters(meter: &Meter, sources: &GaugeSources) {
     gauge(meter, sources, ("dedup_filters", "", "Loaded segment and archive filters, by home region"), |s, observer| {
         for (name, filters) in s.homes.filters() {
             observer.observe(filters.filters as u64, &s.of_home(&name));

@@ -13,10 +13,10 @@ use crate::stats::counters::GROUPS_MAX;
 
 /// The label of the groups beyond the limits.
 const OTHER_GROUPS: &str = "(other)";
-/// All topics together have this many times `telemetry.topics_max` groups with a label of their own.
+/// At most this many times `telemetry.topics_max` groups, across all topics, get a label of their own.
 const GROUPS_PER_TOPIC_LABEL: usize = 4;
 
-/// The series of one group, by the position of their result.
+/// The series of one group, indexed by [`Statistic::position`].
 type GroupSeries = [OnceLock<BoundCounter<u64>>; Statistic::RESULTS];
 
 /// The series of one topic's groups.
@@ -38,16 +38,16 @@ impl GroupMetric {
         Self { counter, region: region.into(), labels_left: AtomicUsize::new(topics_max * GROUPS_PER_TOPIC_LABEL) }
     }
 
-    /// Counts requests with one result. `topic` is the label of the topic that `cells` belongs to.
-    pub fn add(&self, cells: &GroupCells, topic: &Arc<str>, group: &str, result: Statistic, count: u64) {
-        let add = |series: &GroupSeries, group: &str, result: Statistic, count| {
-            series[result.position()].get_or_init(|| self.bind(topic, group, result)).add(count);
+    /// Adds `count` requests to a group's `statistic`. `topic` is the label of the topic that `cells` belongs to.
+    pub fn add(&self, cells: &GroupCells, topic: &Arc<str>, group: &str, statistic: Statistic, count: u64) {
+        let add = |series: &GroupSeries, group: &str, statistic: Statistic, count| {
+            series[statistic.position()].get_or_init(|| self.bind(topic, group, statistic)).add(count);
         };
         {
             let groups = cells.0.read().unwrap_or_else(PoisonError::into_inner);
-            // Labels are never freed, so once a topic has this one, no further group gets its own.
+            // Labels are never freed, so once a topic has the label `OTHER_GROUPS`, no further group gets its own.
             if let Some((label, series)) = groups.get_key_value(group).or_else(|| groups.get_key_value(OTHER_GROUPS)) {
-                return add(series, label, result, count);
+                return add(series, label, statistic, count);
             }
         }
         let mut groups = cells.0.write().unwrap_or_else(PoisonError::into_inner);
@@ -58,11 +58,11 @@ impl GroupMetric {
         for verdict in [Verdict::First, Verdict::Duplicate] {
             add(series, label, Statistic::Verdict(verdict), 0);
         }
-        add(series, label, result, count);
+        add(series, label, statistic, count);
     }
 
-    fn bind(&self, topic: &Arc<str>, group: &str, result: Statistic) -> BoundCounter<u64> {
-        let verdict = match result {
+    fn bind(&self, topic: &Arc<str>, group: &str, statistic: Statistic) -> BoundCounter<u64> {
+        let verdict = match statistic {
             Statistic::Verdict(verdict) => verdict.as_str(),
             Statistic::DuplicateIn(_) => Verdict::Duplicate.as_str(),
             Statistic::Replayed => "replayed",

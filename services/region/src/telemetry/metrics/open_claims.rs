@@ -7,10 +7,10 @@ use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
 
 use super::gauges::{non_negative, seconds};
-use super::{OTHER_TOPICS, Sources};
+use super::{GaugeSources, OTHER_TOPICS};
 
 /// Registers `dedup_open_claims` and `dedup_open_claim_age_seconds`.
-pub fn watch(meter: &Meter, sources: &Sources) {
+pub fn watch(meter: &Meter, sources: &GaugeSources) {
     let of_counts = sources.clone();
     meter
         .u64_observable_gauge("dedup_open_claims")
@@ -38,10 +38,10 @@ pub fn watch(meter: &Meter, sources: &Sources) {
 }
 
 /// Calls `observe` with the counts and labels of each home and topic.
-fn each_topic(sources: &Sources, mut observe: impl FnMut(ClaimCounts, &[KeyValue])) {
+fn each_topic(sources: &GaugeSources, mut observe: impl FnMut(ClaimCounts, &[KeyValue])) {
     for (home, figures) in sources.figures.claims() {
         let mut topics = figures.claims_by_topic;
-        // The topics with held keys need their label most, because only an operator ends those.
+        // Topics with keys in doubt or exhausted get their own label first, because those keys may need an operator.
         topics.sort_by_cached_key(|(topic, counts)| (Reverse(counts.in_doubt + counts.exhausted > 0), topic.clone()));
         let mut others = ClaimCounts::default();
         for (_, counts) in topics.drain(sources.topics_max.min(topics.len())..) {

@@ -7,11 +7,11 @@ use dedup_store::SqlVerdicts;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
 
-use super::Sources;
+use super::GaugeSources;
 
 /// Registers `dedup_sql_decisions_total`.
-pub fn watch(meter: &Meter, sources: &Sources) {
-    let Sources { region, figures, topics_max, .. } = sources.clone();
+pub fn watch(meter: &Meter, sources: &GaugeSources) {
+    let GaugeSources { region, figures, topics_max, .. } = sources.clone();
     let totals = Mutex::new(HashMap::<_, Total>::new());
     meter
         .u64_observable_counter("dedup_sql_decisions")
@@ -55,7 +55,8 @@ fn by_label(all: &[SqlVerdicts], topics_max: usize) -> BTreeMap<(&str, &'static 
             Some(_) if counts.deleted => continue,
             // Reported even at 0, because otherwise rate() would miss a topic's first calls.
             Some(topic) => topic,
-            // No name: the one counter that all topics after the database's 300th share, or a topic beyond this instance's `topics_max`.
+            // The database counts all topics after its 300th together, without a name. Those and the topics beyond this instance's
+            // `topics_max` share the label `other`.
             None if counts.first + counts.duplicate == 0 => continue,
             None => "other",
         };

@@ -1,12 +1,13 @@
-//! Creates the series of existing topics at 0, because `rate()` misses whatever a series has counted before its first scrape.
+//! Creates the metric series of existing topics at 0 during startup, because Prometheus's `rate()` misses whatever a series has counted
+//! before its first scrape.
 
 use std::sync::Arc;
 
 use dedup_core::{HomeId, TopicPolicy};
 
-use super::Decisions;
+use super::DecisionMetrics;
 
-impl Decisions {
+impl DecisionMetrics {
     /// Creates the series of each topic in each home that can have its keys. Does nothing if these pairs exceed half of
     /// `telemetry.topics_max`, so that idle topics do not use up the labels that active ones need.
     pub fn start_at_zero(&self, topics: &[Arc<TopicPolicy>]) {

@@ -3,10 +3,10 @@
 use dedup_core::{HomeId, Op, Topic};
 use dedup_store::{Counts, Statistic};
 
-use super::{Decisions, HomeMetrics, Series, VerdictLabel};
+use super::{DecisionMetrics, HomeMetrics, Series, VerdictLabel};
 
-impl Decisions {
-    /// Returns the counts since this process started, for each topic and home with requests. They are not broken down by tier.
+impl DecisionMetrics {
+    /// Returns the counts since this process started, for each topic and home with requests. They are not broken down by storage tier.
     pub fn tallies(&self) -> Vec<(Topic, HomeId, Counts)> {
         let mut tallies = Vec::new();
         for (topic, cells) in self.cells.read().expect("the lock is not poisoned").iter() {
@@ -26,9 +26,9 @@ impl HomeMetrics {
             |statistic: Statistic, cells: &[Series]| counts.0[statistic.position()] += cells.iter().map(Series::total).sum::<u64>();
         for op in [Op::Check, Op::Claim].map(|op| &self.ops[op as usize]) {
             add(Statistic::Undecided, &op.undecided);
-            for (outcome, by_tier) in VerdictLabel::ALL.into_iter().zip(&op.decided) {
-                if let Some(counter) = outcome.counter() {
-                    add(counter, by_tier);
+            for (label, by_tier) in VerdictLabel::ALL.into_iter().zip(&op.decided) {
+                if let Some(statistic) = label.statistic() {
+                    add(statistic, by_tier);
                 }
             }
         }
@@ -37,8 +37,8 @@ impl HomeMetrics {
 }
 
 impl VerdictLabel {
-    /// Returns the field of `/v1/stats` for this label, or `None` if no check or claim can have the label.
-    pub(super) fn counter(self) -> Option<Statistic> {
+    /// Returns the statistic that this label adds to, or `None` if no check or claim can have the label.
+    pub(super) fn statistic(self) -> Option<Statistic> {
         match self {
             Self::Verdict(verdict) => Some(Statistic::Verdict(verdict)),
             Self::Replayed => Some(Statistic::Replayed),

@@ -1,4 +1,5 @@
-//! Validates events and converts them to queries for the store.
+//! Validates the events for a state machine, and converts them to queries for the store. An event changes the state of an entity, such as
+//! one order.
 
 use dedup_core::{Limits, Machine, Order, RequestId, TopicPolicy, check_free_text};
 use dedup_store::{EventQuery, Rejection, RejectionKind, RequestIdentity, Store};
