@@ -10,10 +10,11 @@ CREATE OR REPLACE FUNCTION dedup.copy_v1(OUT copy_id bytea, OUT copy_of bytea)
   SELECT h.copy_id, h.copy_of FROM dedup.home h $$;
 GRANT EXECUTE ON FUNCTION dedup.copy_v1() TO dedup_service;
 
--- Moves the home into a copy, and returns the copy's id. p_ids are existing copies, and p_origins
--- the deployments that they were made from. The home joins the first copy that was made from its
--- own deployment, or else starts a new one. A repeated call stays in the same copy, unless the
--- database was restarted or restored in between, which changes dedup.opened_as().
+-- Moves the home into a copy, and returns the copy's id. p_ids are the ids of existing copies, and
+-- p_origins the ids of the deployments that they were made from. The home joins the first copy that
+-- was made from its own deployment, or else starts a new one. A repeated call stays in the same
+-- copy, unless the database was restarted or restored in between, which dedup.opened_as() reveals
+-- (ownership.sql).
 CREATE OR REPLACE FUNCTION dedup.become_copy_v1(p_ids bytea[], p_origins bytea[]) RETURNS bytea
   LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -27,7 +28,7 @@ DECLARE
          ELSE substring(sha256(uuid_send(gen_random_uuid())) FOR 8) END);
 BEGIN
   UPDATE dedup.home SET copy_id = v_id, copy_of = v_origin, copied_as = dedup.opened_as();
-  -- Unregister the instances of the original deployment.
+  -- Unregister the service instances of the original deployment, which dedup.feeds lists.
   DELETE FROM dedup.feeds;
   RETURN v_id;
 END $$;

@@ -73,8 +73,10 @@ CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
     ('import_sources',  'local',      NULL, 'history of imports into this database'),
     ('imported',        'local',      NULL, 'history of imports into this database') $$;
 
--- Returns the header of an export. `topics` is a JSON array that includes state machines and
--- deleted topics. `home_id` is the home's original id, which survives a reshard or recovery.
+-- Returns the header of an export. `epoch` is the counter in the highest bits of the home's fences.
+-- `reconciled_ms` is the time up to which other homes have delivered the keys that they accepted on
+-- its behalf. `topics` is a JSON array that includes state machines and deleted topics. `home_id`
+-- is the home's original id, which survives a reshard or recovery.
 CREATE OR REPLACE FUNCTION dedup.export_home_v1(OUT home_id uuid, OUT epoch int,
     OUT reconciled_ms bigint, OUT topics text)
   LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -89,9 +91,9 @@ CREATE OR REPLACE FUNCTION dedup.export_home_v1(OUT home_id uuid, OUT epoch int,
        FROM dedup.topics topic)
     FROM dedup.home h $$;
 
--- Formats a table row as an export line, without topic and segment ids, which are local to a
--- database. It runs as its owner because the janitor's role, which fetches from the cursor of
--- export_rows_v1, cannot read the topics.
+-- Formats a table row as an export line, without the ids of its topic and partition (segment_id),
+-- which are local to a database. It runs as its owner because the janitor's role, which fetches
+-- from the cursor of export_rows_v1, cannot read the topics.
 CREATE OR REPLACE FUNCTION dedup.row_line(p_table text, p_row jsonb) RETURNS text
   LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -114,8 +116,9 @@ BEGIN
 END $$;
 
 -- Opens a cursor over the export lines of one table, and returns its name. p_segment selects a
--- partition of dedup.results. The texts (key, group and owner) of claims below a floor are left
--- out: a floor is the fence below which the claims of a forgotten topic or group are void.
+-- partition of dedup.results. dedup.claim_texts has the readable key, group and owner of claims.
+-- Its rows are left out if their topic or group was forgotten since, which means that their fence
+-- is below the one in dedup.floors.
 CREATE OR REPLACE FUNCTION dedup.export_rows_v1(p_table text, p_segment int) RETURNS text
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -2,8 +2,8 @@
 -- instances call preview_forget_v1 and forget_v1, and forget_one (records.sql) does the deleting.
 --
 -- A record is what the home stores under a key's digest (its hash), and dedup.fact is its decoded
--- form; see base/record.sql. Each grant of a key has a new fence, so an operator can pass the fence
--- that they saw, to avoid forgetting a later grant.
+-- form; see base/record.sql. Each grant (`first` verdict) of a key has a new fence, so an operator
+-- can pass the fence that they saw, to avoid forgetting a later grant.
 
 -- Whether a claim in this state (see dedup.record_state) keeps other workers from getting its key.
 -- Forgetting such a claim would let the work run again.
@@ -102,8 +102,8 @@ CREATE OR REPLACE FUNCTION dedup.forget_v1(p_home uuid, p_secret bytea, p_digest
 DECLARE
   v_result record;
 BEGIN
-  -- Block deliveries of grants from fallback homes (fallback/reconcile.sql). A concurrent one could
-  -- miss this forget and store the key again.
+  -- Block deliveries from the homes that accept keys on this home's behalf
+  -- (fallback/reconcile.sql). A concurrent one could miss this forget and store the key again.
   PERFORM dedup.exclude_reconciliation();
   PERFORM dedup.lock_layout();
   IF NOT dedup.is_home(p_home, p_secret) THEN status := 'wrong-home'; RETURN; END IF;

@@ -1,7 +1,9 @@
 -- `dedup import` calls these functions to load keys from other systems, and to track its progress
 -- so that an interrupted import can resume. restore.sql imports a full export instead.
+--
 -- A dedup.fact is the decoded record of one key, which is stored under its digest (a hash). A
--- dedup.context holds the current time and the layout: the home's segments and archives.
+-- dedup.context holds the current time and the layout: the home's segments (partitions of
+-- dedup.claims) and archives.
 
 -- The topics, with the settings that determine how their keys are hashed and routed.
 CREATE OR REPLACE FUNCTION dedup.import_topics_v2()
@@ -18,8 +20,8 @@ CREATE OR REPLACE FUNCTION dedup.import_used_v1(p_topic int, p_until bigint) RET
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   PERFORM dedup.mark_topic_used(p_topic, p_until, dedup.now_ms());
-  -- Makes the home's checkpoint rise (ownership.sql), so that a restore to before the import is
-  -- detected.
+  -- Using up a fence advances the progress counter that other homes record for this one
+  -- (ownership.sql), so that they detect a restore to before the import.
   PERFORM nextval('dedup.fence_counter');
 END $$;
 
@@ -66,7 +68,8 @@ BEGIN
   RETURN 1;
 END $$;
 
--- Imports distinct keys, sorted by digest, into the open segment. p_import is the import's number.
+-- Imports distinct keys, sorted by digest, as rows of the segment that receives new keys. p_import
+-- is the import's number.
 --   p_bytes           how much of the input is done afterwards, or null
 --   p_topic, p_until  the topics of the keys, and the latest expiry in each
 --   loaded            how many records were written

@@ -78,8 +78,9 @@ DECLARE
     p_grant.request_hash, p_grant.fingerprint, p_grant.first_seen_ms, p_grant.expires_ms,
     p_grant.ends_ms, p_grant.meta, dedup.now_ms());
 BEGIN
-  -- A running claim that this home granted keeps its fence, because its token must match the record.
-  -- Only the tokens of other homes are mapped to a new fence, through dedup.taken.
+  -- A running claim that this home granted keeps its fence, because its token must match the
+  -- record. Only the tokens of other homes are mapped to a new fence, which set_origin stores in
+  -- dedup.taken.
   IF dedup.is_running(p_grant.meta) AND p_grant.decided_in = (SELECT h.name FROM dedup.home h) THEN
     v_record.fence := p_grant.fence;
   END IF;
@@ -116,8 +117,9 @@ BEGIN
   END IF;
 END $$;
 
--- For a key whose record is outside the job's range, forgets the grants inside the range that lost a
--- conflict with that record. Also takes back the time that they added to the record's window.
+-- For a key whose record is outside the job's range, forgets the grants inside the range that lost
+-- a conflict: they overlapped that record, which was kept. Also takes back the time that they added
+-- to the record's window.
 CREATE OR REPLACE FUNCTION dedup.forget_losers(p_job dedup.jobs, p_digest uuid) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE

@@ -1,8 +1,9 @@
--- The source's side of a move: `dedup reshard` calls these functions, as the schema's owner, in the
--- home that hands a prefix over to other homes, the targets. The source copies its data to the
--- targets, while triggers log further changes in dedup.move_changes. It sends those too, and then
--- hands the prefix over in one commit, the switch. Its row in dedup.moves goes through the states
--- copying, copied, switched and done. docs/decisions.md (23) explains the design.
+-- Sends keys to other homes during a move, which is one run of `dedup reshard`. That command calls
+-- these functions, as the schema's owner, in the source: the home that hands a region prefix over
+-- to other homes, the targets. The source copies its data to the targets, while triggers log
+-- further changes in dedup.move_changes. It sends those too, and then hands the prefix over in one
+-- commit, the switch. Its row in dedup.moves goes through the states copying, copied, switched and
+-- done. docs/decisions.md (23) explains the design.
 
 -- Logs the digest (the hash of the key or entity) of a changed row. TG_ARGV[0] names the table.
 CREATE OR REPLACE FUNCTION dedup.log_move_change() RETURNS trigger
@@ -133,7 +134,7 @@ CREATE OR REPLACE FUNCTION dedup.changes_within_v1(p_limit int, p_bytes bigint) 
 
 -- Removes the oldest changes from the log, and returns the current state of their digests as export
 -- lines. The caller commits after the targets have stored them. A later change is logged again.
--- Nothing is archived during a move, so a changed record is either a row in a segment or gone.
+-- Nothing is archived during a move, so a changed record is either a row of dedup.claims or gone.
 --   taken, backlog  how many changes were removed, and about how many remain
 --   records         those of `digests` whose record changed or was forgotten
 --   forgotten       those of `digests` that were forgotten
@@ -198,9 +199,10 @@ CREATE OR REPLACE FUNCTION dedup.send_topics_v1(OUT topics text, OUT floors text
          header.epoch
     FROM dedup.export_home_v1() header $$;
 
--- The switch: hands the prefix over. The new home_id rejects calls that were routed earlier. The
--- caller has sent every change to the targets, and blocks all requests by holding the layout lock
--- exclusively, which each request takes in shared mode.
+-- The switch: hands the prefix over. The home gets a new home_id, so that it rejects calls that
+-- were routed earlier. It also raises its epoch, the counter in a fence's highest bits, so a fence
+-- shows whether it is from before the switch. The caller has sent every change to the targets, and
+-- blocks all requests by taking exclusively the lock that each of them shares (dedup.lock_layout).
 CREATE OR REPLACE FUNCTION dedup.switch_move_v1(p_prefix text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   v_move dedup.moves;
@@ -248,8 +250,9 @@ DECLARE
   v_page uuid[];
 BEGIN
   PERFORM dedup.lock_layout();
-  -- Handle packed texts (claims/texts.sql) before the first page. One that is unpacked meanwhile
-  -- then appears on a later page.
+  -- The keys of recent claims are packed, many to a row of dedup.packed_texts (claims/texts.sql).
+  -- Handle those before the first page. One that moves to dedup.claim_texts meanwhile then appears
+  -- on a later page.
   IF p_after = '00000000-0000-0000-0000-000000000000' THEN
     PERFORM dedup.remove_foreign_claims(v_move, ARRAY(
       SELECT texts FROM dedup.packed_texts pack, dedup.current_texts(pack) texts));

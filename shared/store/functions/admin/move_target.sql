@@ -1,7 +1,8 @@
--- The target's side of a move: `dedup reshard` calls these functions in each new home that receives
--- keys from the source (move_source.sql). A target serves no keys until the source has handed the
--- prefix over (the switch), so the source's state can replace whatever it holds. Data arrives as
--- export lines (export.sql), in which a key is identified by its digest, a hash.
+-- Receives keys during a move, which is one run of `dedup reshard`. That command calls these
+-- functions in each target: a new home that takes over keys of a region prefix from their old home,
+-- the source (move_source.sql). A target serves no keys until the source has handed the prefix over
+-- (the switch), so the source's state can replace whatever it holds. Data arrives as export lines
+-- (export.sql), in which a key is identified by its digest, a hash.
 
 -- Returns the move for which this home is receiving keys, or raises an error.
 CREATE OR REPLACE FUNCTION dedup.incoming_move() RETURNS dedup.moves LANGUAGE plpgsql STABLE AS $$
@@ -26,9 +27,12 @@ BEGIN
   END IF;
   PERFORM dedup.interrupt_autovacuum();
   -- A target that is suspended after a restore had no keys to lose, but must not repeat its fences.
+  -- Raise its epoch, the counter in a fence's highest bits.
   PERFORM dedup.raise_epoch_v1('dedup reshard') FROM dedup.home h WHERE h.suspended IS NOT NULL;
   DELETE FROM dedup.moves;
   DELETE FROM dedup.imports;
+  -- `settled = false` makes the janitor wait for running transactions before it deletes the
+  -- archives.
   UPDATE dedup.archives a SET state = 'dead', settled = false, waits_for = NULL WHERE a.state <> 'dead';
   TRUNCATE dedup.claims, dedup.results, dedup.claim_texts, dedup.packed_texts, dedup.event_decisions,
     dedup.entities, dedup.entity_events, dedup.unfinished_claims;
@@ -100,14 +104,15 @@ DECLARE
 BEGIN
   PERFORM dedup.forget_one(forgotten_digest, v_context.now_ms, NULL)
      FROM unnest(p_forgotten) forgotten_digest;
-  -- No segment is frozen (read-only, to be archived) during a move, so every row can be deleted.
+  -- No partition of dedup.claims is frozen (read-only, to be archived) during a move, so every row
+  -- can be deleted.
   DELETE FROM dedup.claims claim WHERE claim.digest = ANY (p_records);
   DELETE FROM dedup.results result WHERE result.digest = ANY (p_replaced);
   DELETE FROM dedup.claim_texts texts WHERE texts.digest = ANY (p_replaced);
   DELETE FROM dedup.event_decisions d WHERE d.record = ANY (p_replaced);
   PERFORM dedup.delete_entities(p_replaced);
 
-  -- An open claim is kept after its window, because it may be held (claims/holds.sql).
+  -- An open claim is kept after its window, because it may be held in doubt (claims/holds.sql).
   PERFORM dedup.insert_copies(v_context, ARRAY(
     SELECT incoming
       FROM jsonb_populate_recordset(NULL::dedup.fact, dedup.rows_of(v_lines, 'claims')) incoming
@@ -154,8 +159,8 @@ CREATE OR REPLACE FUNCTION dedup.receive_entities(p_move dedup.moves, p_lines js
     FROM dedup.own_entity_lines(p_move, p_lines) own HAVING count(*) > 0 $$;
 
 -- Verifies the copy: returns the digests of the source's completed records and entities that this
--- home lacks. p_rows and p_archived are the digests in the source's segments and archives at the
--- time p_as_of, and p_entities are export lines.
+-- home lacks. p_rows and p_archived are the digests in the source's dedup.claims and in its
+-- archives at the time p_as_of, and p_entities are export lines.
 CREATE OR REPLACE FUNCTION dedup.missing_records_v1(p_rows uuid[], p_archived uuid[],
     p_entities text[], p_as_of bigint) RETURNS uuid[]
   LANGUAGE sql SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off AS $$

@@ -26,10 +26,10 @@ BEGIN
      WHERE (latest.texts > p_limit) IS NOT TRUE AND claim_text.topic_id = ANY (p_topics));
 END $$;
 
--- Returns a claim's state as in dedup.record_state, and whether it is held, and so never expires.
--- p_rules is the topic's policy, and p_hold_from the time since which it holds failed work. Returns
--- no row if the claim's topic or group was forgotten (dedup.floors has the first fence after that),
--- or if it is a copy that a reshard left behind.
+-- Returns a claim's state as in dedup.record_state, and whether it is held: kept in doubt by
+-- `on_failure: hold`, so that it never expires. p_rules is the topic's policy, and p_hold_from the
+-- time since which it holds failed work. Returns no row if the claim's topic or group was forgotten
+-- (dedup.floors has the first fence after that), or if it is a copy that a reshard left behind.
 CREATE OR REPLACE FUNCTION dedup.listed_state(p_claim dedup.unfinished_claims, p_now bigint,
     p_rules int, p_hold_from bigint)
   RETURNS TABLE (state text, is_held boolean) LANGUAGE sql STABLE AS $$
@@ -159,9 +159,10 @@ BEGIN
                            p_limit, v_now) c;
 END $$;
 
--- Counts the claims of each topic and state. It reads up to p_limit open claims of each topic: the oldest
--- under a hold policy, so that no held key goes unnoticed, and otherwise the latest. It also reads up to
--- p_limit exhausted claims, and the latest p_released other released ones.
+-- Counts the claims of each topic and state. It reads up to p_limit open claims of each topic: the
+-- oldest under `on_failure: hold`, so that no key in doubt goes unnoticed, and otherwise the
+-- latest. It also reads up to p_limit exhausted claims, and the latest p_released other released
+-- ones.
 CREATE OR REPLACE FUNCTION dedup.claim_counts(p_topics int[], p_limit int, p_released int, p_now bigint)
   RETURNS TABLE (topic_id int, state text, claims bigint, first_seen bigint)
   LANGUAGE plpgsql STABLE SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off

@@ -7,9 +7,9 @@
 -- Forgets a whole topic or one of its groups, and reopens the topic. It raises the generation, a counter
 -- that is hashed into every key's digest, so the old records are never found again and expire as usual.
 --
--- close_topic_v1 must have closed the topic under the id p_closing, and earlier transactions must have
--- ended (await_closed_v1). A new fence, the floor, then separates the void claims of the old generation
--- from those of the new one.
+-- close_topic_v1 must have closed the topic under the id p_closing, and earlier transactions must
+-- have ended (await_closed_v1). This function then stores a new fence in dedup.floors. Claims with
+-- a lower fence are of the old generation, and count as forgotten.
 --   p_generation, p_groups  the minimum generations of the topic and its groups
 --   status                  ok, wrong-home, or not-closed if the closure has ended (try again)
 --   pos                     the position in the forget log, to track which instances have seen it
@@ -132,7 +132,9 @@ GRANT EXECUTE ON FUNCTION dedup.audit_v2,
   dedup.feed_seen_v3, dedup.feed_gone_v1(uuid), dedup.feeds_v1(bigint) TO dedup_service;
 
 -- Returns the values of this home's gauge metrics. p_scan limits the claims that are read for each
--- topic (see dedup.claim_counts), and 0 skips the claim counts.
+-- topic (see dedup.claim_counts), and 0 skips the claim counts. `state` to seg_bytes describe the
+-- segments (partitions of dedup.claims) by state; see janitor/status.sql. layout_wait_ms is how
+-- long open transactions have blocked the janitor's next change to them.
 CREATE OR REPLACE FUNCTION dedup.gauges_v3(p_home uuid, p_secret bytea, p_scan int, OUT status text,
     OUT database_bytes bigint, OUT state text[], OUT segments bigint[], OUT seg_rows bigint[],
     OUT seg_bytes bigint[], OUT open_segment_ms bigint, OUT layout_wait_ms bigint,

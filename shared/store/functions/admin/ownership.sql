@@ -1,8 +1,13 @@
--- Stores this home's copy of the ownership map, which lists the prefixes and the latest position of
--- every home. Instances merge the copies every second, and suspend a home that is behind the map,
--- as after a restore. A position is the home's epoch and timeline (base/home.sql) and its
--- checkpoint: not Postgres's, but a counter that rises about once a second while the home grants
--- keys. A run is the period from one server start to the next (health/history.sql).
+-- Stores this home's copy of the ownership map, which lists the region prefixes and the latest
+-- position of every home. Service instances merge the copies every second. If a home is behind its
+-- position in the map, as after a restore, they suspend it, so that it decides no keys.
+--
+-- A position is three counters. The epoch rises with a restore, import or reshard, and the timeline
+-- with a failover (base/home.sql). The checkpoint, which is unrelated to Postgres's, rises about
+-- once a second while the home accepts keys.
+--
+-- A home's `runs` are its periods from one server start to the next (health/history.sql). A move
+-- (dedup.moves) is one execution of `dedup reshard`, and moves.run is its id.
 --
 -- dedup_core::HomeState has the rules, and docs/decisions.md (25) the reasons.
 
@@ -88,7 +93,8 @@ CREATE OR REPLACE FUNCTION dedup.set_suspended(p_reason text) RETURNS void LANGU
 BEGIN
   UPDATE dedup.home h SET suspended = p_reason WHERE h.suspended IS DISTINCT FROM p_reason;
   IF FOUND THEN
-    -- Makes instances verify the home again, and fails SQL callers with an older snapshot.
+    -- Raising this counter makes instances verify the home again, and fails SQL callers with an
+    -- older snapshot.
     UPDATE dedup.layout SET generation = generation + 1;
     PERFORM pg_notify('dedup_forget', '');
   END IF;
@@ -138,8 +144,8 @@ EXCEPTION WHEN lock_not_available THEN
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.home_state_v1, dedup.store_map_v2 TO dedup_service, dedup_janitor;
 
--- Replaces the home's prefixes and shard map, and records the moves (runs of `dedup reshard`) that
--- have handed their prefix over. The home's data must already reflect both.
+-- Replaces the home's prefixes and shard map, and records the moves that have handed their prefix
+-- over. The home's data must already reflect both.
 CREATE OR REPLACE FUNCTION dedup.adopt_ownership(p_ownership jsonb, p_moves jsonb) RETURNS void
   LANGUAGE plpgsql AS $$
 BEGIN

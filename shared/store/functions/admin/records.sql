@@ -3,13 +3,14 @@
 --
 -- A record (dedup.fact when decoded) is stored under its key's digest, in a segment (a partition of
 -- dedup.claims) or an archive; see base/record.sql. The layout is the current list of those, and
--- dedup.context holds it. Frozen segments and archives are immutable, so there a tombstone hides a
--- forgotten key.
+-- dedup.context holds it. Archives are read-only, as are frozen segments, which are about to be
+-- archived. A row in dedup.tombstones hides a forgotten key there, and its `place` is the segment's
+-- id or the archive's negated id.
 
 -- Returns the record of one key, even an expired one. Its columns are null if there is none. The
 -- segment_id of an archived record is the negated id of its archive. The r_* columns are the stored
--- result of the work. as_of (the end of the forget log) and incarnation let the instance cache the
--- record; see api/instances.sql.
+-- result of the work. as_of (the end of the forget log) and incarnation (a number that rises with
+-- every failover or restore) let the instance cache the record; see api/instances.sql.
 CREATE OR REPLACE FUNCTION dedup.lookup_v1(p_home uuid, p_secret bytea, p_digest uuid,
     OUT status text, OUT as_of bigint, OUT incarnation int, OUT segment_id int, OUT segment_state text,
     OUT digest uuid, OUT fence bigint, OUT request_hash bigint, OUT fingerprint int,
@@ -130,7 +131,8 @@ BEGIN
   -- move, and the second finds the result.
   DELETE FROM dedup.results saved WHERE saved.digest = p_digest;
   DELETE FROM dedup.results saved WHERE saved.digest = p_digest;
-  -- A forgotten grant must not conflict with a later one.
+  -- Remove the key's earlier `first` verdicts and the note of which other home gave them
+  -- (fallback/grants.sql). Otherwise a later `first` would be reported as a conflict.
   DELETE FROM dedup.past_grants g WHERE g.digest = p_digest;
   PERFORM dedup.clear_origins(ARRAY[p_digest]);
   UPDATE dedup.conflicts c SET key = NULL WHERE c.digest = p_digest AND c.key IS NOT NULL;

@@ -3,7 +3,8 @@
 -- `dedup reshard`) that the backup missed. It then raises the epoch, the highest part of every
 -- fence, so that no fence is issued twice.
 
--- Called in another home, to get the argument of recover_topics_v1.
+-- Returns the topics as JSON. `dedup recover` calls it in another home, and passes the result to
+-- recover_topics_v1.
 CREATE OR REPLACE FUNCTION dedup.topic_definitions_v1() RETURNS text
   LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT h.topics FROM dedup.export_home_v1() h $$;
@@ -49,8 +50,8 @@ BEGIN
    WHERE t.name = incoming.name AND (t.version, t.stamp) < (incoming.version, incoming.stamp);
   PERFORM dedup.restore_topic(NULL, topic_json)
      FROM jsonb_array_elements(p_topics::jsonb) topic_json;
-  -- A home without prefixes may be a reshard's target. Its floors would void the older claims that
-  -- refill_lines_v1 copies from the source.
+  -- A home without region prefixes may be the new home of a reshard. Its floors would void the
+  -- older claims that refill_lines_v1 copies from the old home.
   DELETE FROM dedup.floors USING dedup.home h WHERE h.prefixes = '{}' AND h.shards IS NULL;
 END $$;
 
@@ -89,7 +90,8 @@ BEGIN
      FROM unnest('{claims,results,event_decisions,claim_texts,forgotten_keys}'::text[]) table_name,
           dedup.rows_before(v_move, v_lines, table_name) table_rows
     WHERE table_rows <> '[]';
-  -- Remove other shards' claims, except in the source, which keeps them until clean_up_move_v1.
+  -- Remove other shards' claims, except in the move's old home (its source), which keeps them until
+  -- clean_up_move_v1.
   PERFORM dedup.remove_foreign_claims(v_move, ARRAY(
     SELECT texts FROM dedup.claim_texts texts
      WHERE texts.digest = ANY (ARRAY(

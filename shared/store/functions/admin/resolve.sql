@@ -44,6 +44,7 @@ BEGIN
     v_stored := v_stored || v_found.stored;
   END LOOP;
   PERFORM dedup.update_rows(v_stored, v_facts);
+  -- If this home accepted a key on behalf of another home, update its queued copy too.
   PERFORM dedup.journal_operator_actions(v_fences, v_facts);
 
   INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason, details)
@@ -118,6 +119,7 @@ DECLARE
   v_record  dedup.fact;
   v_applied jsonb;
 BEGIN
+  -- Fails if the claim is being delivered to the key's own home (fallback/entries.sql).
   PERFORM dedup.lock_entries(p_digest);
   FOR round IN 1..5 LOOP
     BEGIN
@@ -238,8 +240,9 @@ BEGIN
     FROM judged checked;
 END $$;
 
--- Resolves those of the digests that are in doubt or exhausted. A digest with a fence in p_fences must
--- still have it. Returns a row for each digest, with its state before the call and one of these statuses:
+-- Resolves those of the digests that are held, which here means in doubt or exhausted (out of
+-- attempts). A digest with a fence in p_fences must still have it. Returns a row for each digest,
+-- with its state before the call and one of these statuses:
 --   held      it was resolved, or would have been without p_dry_run
 --   replayed  the attempt with that fence has already been resolved in this way
 --   not_held  it has another state

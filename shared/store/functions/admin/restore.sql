@@ -84,8 +84,9 @@ CREATE OR REPLACE FUNCTION dedup.restore_begin_v1(p_home uuid, p_name text, p_ex
 DECLARE
   v_weaker_topic text;
   v_same_name    boolean := p_name = (SELECT h.name FROM dedup.home h);
-  -- Claim tokens work only in a home of the same name. Elsewhere the fences may change, and are
-  -- shifted above this home's floors, below which records count as forgotten (dedup.is_floored).
+  -- Claim tokens work only in a home of the same name. Elsewhere the fences may change. They are
+  -- shifted above those in dedup.floors, because a claim with a lower fence counts as forgotten
+  -- with its topic or group.
   v_epoch_shift  int := (SELECT coalesce(max(dedup.fence_epoch(f.fence)), 0) FROM dedup.floors f
                           WHERE NOT v_same_name);
 BEGIN
@@ -293,7 +294,9 @@ BEGIN
    WHERE stored.source = p_source AND stored.kind = p_table AND stored.id = mark.id;
 END $$;
 
--- Ends an import: retires the archives of the source's earlier imports, and notifies the instances.
+-- Ends an import: takes the archives of the source's earlier imports out of use, and notifies the
+-- instances. With `settled = false`, the janitor waits for running transactions before it deletes
+-- them.
 CREATE OR REPLACE FUNCTION dedup.restore_end_v1(p_source int) RETURNS void
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

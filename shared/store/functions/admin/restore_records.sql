@@ -22,8 +22,8 @@ BEGIN
 END $$;
 
 -- Imports the record of a key that may already have a row here, and returns whether it wrote. It
--- replaces a row that still matches its mark or has expired (strength 0). A row that leaves the key
--- free (strength 1) also yields to a completed, unexpired record. Any other row stays.
+-- replaces a row that still matches its mark or has expired (dedup.strength 0). A claim that may be
+-- retried (strength 1) is also replaced by a completed, unexpired record. Any other row stays.
 CREATE OR REPLACE FUNCTION dedup.restore_known_key(p_context dedup.context, p_source int,
     p_incoming dedup.fact)
   RETURNS boolean LANGUAGE plpgsql AS $$
@@ -45,7 +45,7 @@ BEGIN
   PERFORM dedup.remove_and_evict(v_found,
     (SELECT s.exported_ms FROM dedup.import_sources s WHERE s.number = p_source));
   -- Make room for the imported claim's texts (its key, group and owner): a claim without them
-  -- cannot be held (claims/holds.sql).
+  -- cannot be held in doubt (claims/holds.sql).
   DELETE FROM dedup.claim_texts texts
    WHERE texts.digest = p_incoming.digest AND texts.fence <> p_incoming.fence
      AND dedup.is_open(p_incoming.meta);
@@ -54,7 +54,8 @@ BEGIN
 END $$;
 
 -- Imports a JSON array of records, with their fences. Returns how many of them the home holds now.
--- The caller holds the layout lock, which keeps the home's list of segments valid.
+-- The caller holds the shared lock of dedup.lock_layout, which keeps the list of segments
+-- (partitions of dedup.claims) valid.
 CREATE OR REPLACE FUNCTION dedup.restore_records(p_source int, p_rows jsonb) RETURNS int
   LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
@@ -138,6 +139,8 @@ BEGIN
   WITH written AS (
     INSERT INTO dedup.entities AS existing
       SELECT * FROM unnest(v_entities) incoming ORDER BY incoming.digest
+      -- The settled_* columns summarize the events that have left the entity's history
+      -- (machines/event_time.sql).
       ON CONFLICT (digest) DO UPDATE SET
         version = excluded.version, changed_ms = excluded.changed_ms, final_ms = excluded.final_ms,
         state = excluded.state, settled_ms = excluded.settled_ms, settled_id = excluded.settled_id,

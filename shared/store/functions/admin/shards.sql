@@ -91,8 +91,9 @@ BEGIN
   RETURN dedup.home_after(p_move, p_text.key, v_topic.policies ->> 'pinned_region');
 END $$;
 
--- Raises an error if a claim was granted before a move, unless its stored key shows that it stayed
--- in this home. Only the service can follow a claim to another home; a SQL caller cannot.
+-- Raises an error if a claim is from before a move, unless its stored key shows that it stayed in
+-- this home. A claim is that old if its epoch, the counter in its fence's highest bits, is at most
+-- that of the move. Only the service can follow a claim to another home; a SQL caller cannot.
 CREATE OR REPLACE FUNCTION dedup.require_unmoved_claim(p_digest uuid, p_fence bigint) RETURNS void
   LANGUAGE plpgsql AS $$
 BEGIN

@@ -19,9 +19,10 @@ BEGIN
   END IF;
 END $$;
 
--- Returns the topics that have changed since the caller's last read, which p_incarnation and the change
--- counter p_change identify. If the home has had a failover or restore since, `whole` is true and all
--- topics are returned. A single row without a name means that nothing has changed.
+-- Returns the topics that have changed since the caller's last read, at which the change counter
+-- was p_change. p_incarnation is a number that rises with every failover or restore. If the home
+-- has had one since, `whole` is true and all topics are returned. A single row without a name means
+-- that nothing has changed.
 --
 -- A transaction that changes a topic locks the counter until it commits, so a reader that sees a count
 -- also sees all earlier changes. A closed topic is always returned, because its closure can time out
@@ -136,8 +137,8 @@ BEGIN
     AND NOT (p_next AND p_closed AND t.revision > 0)
     AND NOT (t.deleted AND NOT p_deleted AND p_generation <= t.generation);
   v_is_accepted := FOUND;
-  -- Instances report their position in the forget log, so an entry there shows when they all have the
-  -- update.
+  -- Append a marker to the log of forgotten keys. Instances report their position in that log,
+  -- which then shows when they all have the update.
   IF v_is_accepted AND p_version > 1 THEN
     PERFORM dedup.evict_from_caches('00000000-0000-0000-0000-000000000000', dedup.now_ms());
     PERFORM pg_notify('dedup_forget', p.pos::text) FROM dedup.forget_position p;

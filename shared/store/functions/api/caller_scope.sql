@@ -55,15 +55,16 @@ BEGIN
     FROM dedup.topics t, dedup.home h
    WHERE t.name = p_topic AND NOT t.deleted AND dedup.is_machine(t.rules) = p_is_machine
      AND octet_length(p_group) <= 255;
-  -- The common case, an available topic with the default group and window, needs no validation.
+  -- The common case, a topic that is not being changed (revision > 0), with the default group and
+  -- window, needs no validation.
   IF (v_scope.revision > 0 AND p_group = 'default' AND p_window IS NULL) IS NOT TRUE THEN
     IF NOT FOUND THEN PERFORM dedup.validate_scope(0, 1, p_topic, p_group, NULL); END IF;
     PERFORM dedup.validate_scope((v_scope.topic).topic_id, v_scope.revision, p_topic, p_group,
                                  p_window);
     IF p_group <> 'default' THEN PERFORM dedup.note_group((v_scope.topic).topic_id, p_group); END IF;
   END IF;
-  -- Also accept the prefixes that were moved to other homes, so that the shard check can name a
-  -- key's new home.
+  -- Also accept the region prefixes that `dedup reshard` has moved to other homes, so that the
+  -- shard check can name a key's new home.
   IF v_scope.shards IS NOT NULL THEN
     v_scope.prefixes := ARRAY(
       SELECT unnest(v_scope.prefixes) UNION SELECT jsonb_object_keys(v_scope.shards));

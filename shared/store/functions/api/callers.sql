@@ -1,7 +1,8 @@
 -- The entry points of the SQL API for one key: dedup.check, dedup.is_first and dedup.claim. An
 -- application calls them inside its own transaction, so that the key commits or rolls back with its
 -- work (docs/guides/sql-transactions.md). A dedup.answer is the verdict row that the application
--- receives. caller_scope.sql explains dedup.context and dedup.caller_scope.
+-- receives. A dedup.context is the state of the home, and a dedup.caller_scope has the topic's
+-- settings and hash keys (caller_scope.sql).
 --
 -- The role dedup_app may call check, is_first, check_many, claim, complete, release, extend,
 -- apply_event, issue_tokens, next_ids and forever. Their result columns may be added to, never removed.
@@ -75,7 +76,8 @@ BEGIN
   v_response := dedup.respond(v_context, v_scope.topic, v_request, v_decided.fences[1],
                               v_decided.others[1]);
   IF p_is_claim AND v_response.verdict = 'first' THEN
-    -- In observe mode, a caller that would not have been first gets a token that finishes nothing.
+    -- In observe mode, every verdict is `first`, and would_be has the real one. A caller that would
+    -- not have been first gets a token that finishes nothing.
     v_response.claim_token := dedup.claim_token(p_topic, p_group, v_request.digest,
       CASE WHEN v_response.would_be <> 'first' THEN 0
            ELSE coalesce(v_decided.fences[1], (v_decided.others[1].fact).fence) END);

@@ -87,8 +87,9 @@ BEGIN
     INTO v_request.topic, v_request.grp, v_request.digest, v_request.fence,
          v_request.failed, v_request.note
     FROM dedup.read_token(p_token) token;
-  -- Start with the response for a topic in observe mode, if nothing changes. There, a caller that
-  -- would not have been first has a token with fence 0, which no record has.
+  -- Start with the response for a call that changes nothing in a topic in observe mode, where every
+  -- verdict is `first`. A caller whose real verdict was another one has a token with fence 0, which
+  -- no record has.
   v_response.enforced := false;
   v_response.replayed := false;
   v_response.state := CASE p_operation WHEN 'complete' THEN 'done' WHEN 'extend' THEN 'in_progress'

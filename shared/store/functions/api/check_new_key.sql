@@ -33,9 +33,9 @@ CREATE OR REPLACE FUNCTION dedup.plain_topic_state(p_topic text, p_group text, p
                     AND topic_usage.live_until_ms >= dedup.after(p_now, t.window_ms)
                  OFFSET 0) $$;
 
--- Records a new key as done, and returns its fence. In any other case it changes nothing and returns a
--- null fence. `key` comes back as the topic stores it, and `origin` is the time from which the row's
--- stored times count.
+-- Records a new key as done, and returns its fence. In any other case it changes nothing and
+-- returns a null fence. `key` comes back as the topic stores it, and `origin` is the segment's base
+-- time, to which the row's stored times are relative.
 CREATE OR REPLACE FUNCTION dedup.check_new_key(p_topic text, INOUT key text, p_group text,
     p_fingerprint text, p_sent timestamptz, OUT fence bigint, OUT now bigint, OUT window_ms bigint,
     OUT origin bigint) LANGUAGE plpgsql SET lock_timeout = '100ms' AS $$
@@ -58,6 +58,8 @@ BEGIN
   SELECT *, pg_sequence_last_value('dedup.forgotten') AS forget_count
     INTO v_state FROM dedup.plain_topic_state(p_topic, p_group, now);
   IF NOT FOUND THEN RETURN; END IF;
+  -- The epoch and timeline are the high bits of the fence. They rise with a restore and a failover
+  -- (base/home.sql).
   v_timeline := dedup.timeline_of(v_state.timeline, v_state.timeline_boot,
                                   v_state.timeline_boot IS NULL);
   v_ready := dedup.require_durability(v_timeline);

@@ -4,7 +4,8 @@
 -- its digest (the hash of its key) and its fence.
 --
 -- p_records and v_records are flat arrays with six values per claim that the update completed: the
--- request's position, and the row's request_hash, fingerprint, first_seen, expires and meta.
+-- request's position, and the row's request_hash, fingerprint, first_seen, expires and meta (its
+-- state bits). The two times are offsets from the segment's base time, origin_ms (base/clock.sql).
 
 -- Deletes the texts (group, key, owner and note) of the claims in p_records. If a topic keeps its keys,
 -- their texts move to rows of their own instead (claims/texts.sql).
@@ -97,8 +98,9 @@ BEGIN
   IF v_status IS NULL THEN
     v_stored_now := dedup.t_in(v_context.origin_ms, v_context.now_ms);
     BEGIN
-      -- The digests are sorted, so width_bucket finds a row's request by binary search. Tokens below
-      -- floor_fence may belong to a forgotten topic or group, and are left to claims/finish.sql.
+      -- The digests are sorted, so width_bucket finds a row's request by binary search. A fence
+      -- below floor_fence may be from before its topic or group was forgotten, so claims/finish.sql
+      -- handles it.
       WITH completed AS (
         UPDATE dedup.claims claim
            SET meta = dedup.with_receipt(

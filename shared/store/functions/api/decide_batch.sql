@@ -4,7 +4,8 @@
 -- outcome for a key that is neither new nor a simple duplicate, and a last row for the call itself.
 -- instances.sql explains that row, and the arguments p_home to p_not_after.
 
--- dedup.decision_rows, padded with nulls to the columns of this call.
+-- Returns the rows of dedup.decision_rows (instances.sql), padded with nulls to the columns of this
+-- call.
 CREATE OR REPLACE FUNCTION dedup.batch_decision_rows(p_decisions dedup.decision[])
   RETURNS SETOF dedup.batch_decision_row LANGUAGE sql STABLE AS $$
   SELECT decided.item, decided.kind, decided.fence, decided.request_hash, decided.fingerprint,
@@ -16,8 +17,9 @@ CREATE OR REPLACE FUNCTION dedup.batch_decision_rows(p_decisions dedup.decision[
          NULL::bigint[], NULL::bigint[], NULL::uuid, NULL::timestamptz, NULL::int[], NULL::bigint[]
     FROM dedup.decision_rows(p_decisions) decided $$;
 
--- The entry point. It returns no row for a new key or a simple duplicate: the instance builds
--- their records from `fences` and `done` in the call's last row.
+-- The entry point. It returns no row for a new key or a simple duplicate: the instance builds their
+-- records from `fences` and `done` in the call's last row. The times in `done` are offsets from
+-- that row's origin_ms.
 --   p_version to p_incarnation  identify the home's state when an earlier call verified it and all these
 --                               topics, or are null. If that state has changed, the call verifies again
 --   p_is_shared                 the call combines large batches of any topics. If a key is locked or
@@ -60,8 +62,8 @@ BEGIN
   END IF;
 
   IF v_status = 'ok' THEN
-    -- The other steps need no timeout: they wait only for a migration, a reshard's handover or a
-    -- partition drop.
+    -- Only this step has a lock timeout. The others wait only for a migration, the end of a reshard
+    -- or a partition drop.
     v_timeout := set_config('lock_timeout', '25ms', true);
     v_decided := dedup.decide_keys(v_context,
       p_topics, p_revisions, v_verified_topics, p_topic_ids, p_keeps_keys,

@@ -45,8 +45,10 @@ END $$;
 -- the first three arguments and the results up to `confirmed`. claims/decide.sql explains p_filters to
 -- p_locations.
 --
--- results and fences have one element per event. For a new record, only its fence is returned: the
--- instance builds the record from that, its result's at_ms, and origin_ms, from which stored times count.
+-- results and fences have one element per event. An event's record is the row of dedup.claims that
+-- deduplicates its id. For a new record, only its fence is returned. The instance builds the record
+-- from the fence, its result's at_ms, and origin_ms, the base time to which stored times are
+-- relative.
 CREATE OR REPLACE FUNCTION dedup.apply_events_v2(p_home uuid, p_secret bytea, p_not_after bigint,
     p_machines text[], p_revisions bigint[], p_filters uuid[], p_candidates uuid[], p_locations int[],
     p_events dedup.incoming_event[], OUT status text, OUT as_of bigint, OUT incarnation int,

@@ -13,8 +13,9 @@
 --   home_ms      the home's time
 --   confirmed    false if no required standby has confirmed this primary (base/confirmed.sql)
 
--- Turns decisions into the rows that an instance receives. It adds the claim's owner, the previous
--- attempt and the stored result, and looks each up only for the records that can have one.
+-- Turns decisions into the rows that an instance receives. It adds the claim's owner and previous
+-- attempt, which dedup.text_of reads (claims/texts.sql), and the stored result, and looks each up
+-- only for the records that can have one.
 CREATE OR REPLACE FUNCTION dedup.decision_rows(p_decisions dedup.decision[])
   RETURNS SETOF dedup.decide_row LANGUAGE sql STABLE AS $$
   SELECT decided.item, (decided.rec).kind, (decided.rec).fence, (decided.rec).request_hash,
@@ -62,8 +63,8 @@ BEGIN
   RETURN v_row;
 END $$;
 
--- Applies one operation to claims: complete, extend, not_happened, or one of the releases in
--- claims/release.sql.
+-- Applies one operation to claims: complete, extend, one of the releases in claims/release.sql, or
+-- not_happened, which reports that the work of a key in doubt never ran (claims/verify.sql).
 CREATE OR REPLACE FUNCTION dedup.finish_v3(p_home uuid, p_secret bytea, p_not_after bigint,
     p_operation text, p_requests dedup.finish_item[])
   RETURNS dedup.finish_row[] LANGUAGE plpgsql SECURITY DEFINER

@@ -1,7 +1,8 @@
--- Builds the responses and errors of the SQL API (callers.sql), as `services/region/src/wire` does for
--- REST. A dedup.answer is the verdict row that the application receives. A dedup.fact is a key's
--- decoded record, and its `kind` says whether this call granted it, found it as a row or in an
--- archive, or why there is none. base/record.sql explains a record's `meta`, `ends` and `expires`.
+-- Builds the responses and errors of the SQL API (callers.sql), as `services/region/src/wire` does
+-- for REST. A dedup.answer is the verdict row that the application receives. A dedup.fact is a
+-- key's decoded record, and its `kind` says whether this call granted it (stored it as `first`),
+-- found it as a row or in an archive, or why there is none. base/record.sql explains a record's
+-- `meta`, `ends` and `expires`.
 
 -- Converts a home time in ms to a timestamp. Forever becomes null.
 CREATE OR REPLACE FUNCTION dedup.as_timestamp(ms bigint) RETURNS timestamptz
@@ -23,7 +24,8 @@ BEGIN
     HINT = 'Nothing was changed. Roll back and contact the operator of this database.';
 END $$;
 
--- The response to a check of a new key. Its expiry is rounded as it is stored, relative to p_origin.
+-- The response to a check of a new key. Its expiry is rounded as it is stored, relative to
+-- p_origin, the base time of the row's partition (base/clock.sql).
 CREATE OR REPLACE FUNCTION dedup.first_response(p_key text, p_fence bigint, p_now bigint,
     p_window bigint, p_origin bigint) RETURNS dedup.answer LANGUAGE plpgsql AS $$
 DECLARE

@@ -1,7 +1,7 @@
--- Names the values of dedup.fact.kind. A dedup.fact is what a check or claim found or wrote for its
--- key: a decoded record (record.sql), or the reason why it got none. The functions in claims/ set
--- the kind, and the service instance derives its response from it. `claims/decide_call.rs` has the
--- same list.
+-- Names the values of dedup.fact.kind. The composite type dedup.fact is the outcome of a check or
+-- claim for one key: the key's stored record, decoded (record.sql), or the reason why there is
+-- none. The functions in claims/ set the kind, and the service instance derives its response from
+-- it. `claims/decide_call.rs` has the same list.
 
 -- The key has a record, which the request did not change.
 CREATE OR REPLACE FUNCTION dedup.kind_found() RETURNS int
@@ -23,13 +23,13 @@ CREATE OR REPLACE FUNCTION dedup.kind_busy() RETURNS int
 CREATE OR REPLACE FUNCTION dedup.kind_contended() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 4 $$;
 
--- An archive that may hold the key is damaged.
+-- An archive (the compact, read-only form of old records) that may hold the key is damaged.
 CREATE OR REPLACE FUNCTION dedup.kind_unreadable() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 5 $$;
 
--- An archive (claims/archives.sql) holds the key. It was first seen between the fact's first_seen
--- and `ends`. Its fence is 0, and its request_hash is 0 or an inbox receipt, which identifies the
--- consumer's inbox table.
+-- An archive (claims/archives.sql) holds the key. Archives keep fewer details: the fact's
+-- first_seen and `ends` are only the bounds of when the key was first seen, and its fence is 0. Its
+-- request_hash is 0 or an inbox receipt, which identifies the consumer's inbox table.
 CREATE OR REPLACE FUNCTION dedup.kind_archived() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 6 $$;
 
@@ -37,7 +37,8 @@ CREATE OR REPLACE FUNCTION dedup.kind_archived() RETURNS int
 CREATE OR REPLACE FUNCTION dedup.kind_absent() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 7 $$;
 
--- A fallback home does not decide this key, so the request must go to the key's own home.
+-- The request reached a fallback home, which decides some keys on behalf of another home. It does
+-- not decide this key, so the request must go to the key's own home.
 CREATE OR REPLACE FUNCTION dedup.kind_elsewhere() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 8 $$;
 

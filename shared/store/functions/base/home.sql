@@ -1,14 +1,16 @@
--- The identity, epoch and incarnation of a home, which the one row of dedup.home stores. `dedup migrate`
--- creates that row. Instances and janitors check it, so that they never use the wrong database.
+-- Creates and verifies the identity of a home (this database), which is the one row of dedup.home.
+-- `dedup migrate` creates that row. Service instances and janitors check it, so that they never use
+-- the wrong database.
 --
--- A fence is the rising number that identifies each grant of a key. It begins with the epoch, which a
--- restore, import or reshard raises, and the timeline, which a failover raises (timeline.sql). The
--- incarnation is both as one number.
+-- The row also has two counters that keep fences rising when commits are lost. The epoch rises with
+-- a restore, import or reshard, and the timeline with a failover (timeline.sql). Together they are
+-- the high bits of every fence. The incarnation is epoch * 2048 + timeline, so that one number
+-- reveals any of those events.
 
 -- `dedup migrate` calls this on every run, after installing the functions. The first run gives the
--- home its identity and first segments. Later runs verify that the configuration still matches that
--- identity; prefixes may only be added. p_min_client is the oldest program version that may connect, and
--- p_functions the hash of these files.
+-- home its identity and first segments (partitions of dedup.claims). Later runs verify that the
+-- configuration still matches that identity; region prefixes may only be added. p_min_client is the
+-- oldest program version that may connect, and p_functions the hash of these files.
 CREATE OR REPLACE FUNCTION dedup.init_home(p_name text, p_region text, p_prefixes text[],
     p_secret bytea, p_schema int, p_min_client int, p_functions text) RETURNS void
   LANGUAGE plpgsql AS $$
@@ -153,13 +155,15 @@ DECLARE
   v_epoch int;
 BEGIN
   IF coalesce(p_reason, '') = '' THEN RAISE EXCEPTION 'a reason is required'; END IF;
-  -- Running calls continue with the old epoch, whose fences are lower. A takeover reads the epoch
-  -- again. The new epoch also exceeds the one that dedup.ownership lists for this home.
+  -- Running calls continue with the old epoch, whose fences are lower. A call that replaces a
+  -- record of the new epoch reads the epoch again (claims/takeover.sql). The new epoch also exceeds
+  -- the one that dedup.ownership lists for this home.
   UPDATE dedup.home h SET
     epoch = dedup.checked_epoch(greatest(h.epoch, (own.map -> 'homes' -> h.name ->> 'epoch')::int) + 1),
     timeline = 0, timeline_boot = NULL
     FROM dedup.ownership own RETURNING h.epoch INTO v_epoch;
-  -- A restore may have set the fence and id counters back. Accept that: the new epoch keeps them unique.
+  -- A restore may have set the fence and id counters back. Lower their recorded sum to match: the
+  -- new epoch keeps fences and ids unique.
   UPDATE dedup.ownership own SET issued = dedup.issued_count()
    WHERE own.issued > dedup.issued_count();
   PERFORM dedup.choose_timeline();

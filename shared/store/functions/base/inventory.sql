@@ -36,7 +36,8 @@ DECLARE
   v_dependents text;
 BEGIN
   IF v_obsolete = '{}' THEN RETURN; END IF;
-  -- Running calls are found by the layout lock (locks.sql), so give them time to take it.
+  -- Running calls are found by the shared advisory lock that each one holds (dedup.lock_layout), so
+  -- give them time to take it.
   PERFORM pg_sleep(0.2);
   PERFORM dedup.wait_for_readers(dedup.layout_readers(), 5000);
   FOREACH v_function IN ARRAY v_obsolete LOOP

@@ -12,9 +12,9 @@ CREATE OR REPLACE FUNCTION dedup.lock_class() RETURNS int LANGUAGE sql IMMUTABLE
 CREATE OR REPLACE FUNCTION dedup.layout_lock_id() RETURNS int LANGUAGE sql IMMUTABLE AS $$
   SELECT 1 $$;
 
--- The layout is the set of segments and archives (record.sql) that hold keys. Take this lock before the
--- statement that reads the layout or a topic. Each step of a layout or topic change waits for the
--- transactions that held it during the previous step.
+-- The layout is the list of the segments (partitions of dedup.claims) and archives that hold keys.
+-- Take this lock before the statement that reads the layout or a topic. Each step of a layout or
+-- topic change waits for the transactions that held it during the previous step.
 CREATE OR REPLACE FUNCTION dedup.lock_layout() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock_shared(dedup.lock_class(), dedup.layout_lock_id()) IS NOT NULL $$;
 
@@ -32,13 +32,13 @@ CREATE OR REPLACE FUNCTION dedup.try_lock_layout_wait() RETURNS boolean LANGUAGE
 CREATE OR REPLACE FUNCTION dedup.lock_fallback_state() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock_shared(dedup.lock_class(), 20) IS NOT NULL $$;
 
--- Take this lock to change the fallback state. It waits until every grant under the old state is in
--- the journal, the queue of grants that this home made for other homes.
+-- Take this lock to change the fallback state. It waits until each key that was accepted for
+-- another home under the old state is in dedup.journal, the queue for delivery to that home.
 CREATE OR REPLACE FUNCTION dedup.lock_fallback_change() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock(dedup.lock_class(), 20) IS NOT NULL $$;
 
--- Serializes reconciliation, which merges the grants that fallback homes deliver to this home. Two
--- concurrent deliveries of the same key would not see each other's grant.
+-- Serializes reconciliation, in which this home merges the keys that other homes accepted on its
+-- behalf. Two concurrent deliveries of the same key would not see each other's record.
 CREATE OR REPLACE FUNCTION dedup.lock_reconciliation() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock(dedup.lock_class(), 21) IS NOT NULL $$;
 
@@ -66,8 +66,8 @@ CREATE OR REPLACE FUNCTION dedup.lock_leftover_copies() RETURNS boolean LANGUAGE
 CREATE OR REPLACE FUNCTION dedup.mark_sql_caller() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock_shared(dedup.lock_class(), 40) IS NOT NULL $$;
 
--- Keeps two calls of sweep_packed_texts_v1 from doing the same work at once. Correctness does not depend
--- on it.
+-- Keeps two calls of the clean-up sweep_packed_texts_v1 (claims/texts.sql) from doing the same work
+-- at once. Correctness does not depend on it.
 CREATE OR REPLACE FUNCTION dedup.try_lock_text_sweep() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_try_advisory_xact_lock(dedup.lock_class(), 41) $$;
 

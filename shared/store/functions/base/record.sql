@@ -3,8 +3,9 @@
 -- rising number that identifies it. The partitions of dedup.claims are called segments. The janitor, the
 -- background maintenance process, compacts old segments into read-only archives.
 --
--- No other SQL decodes `meta`, `rules` or a fence.
--- The planner inlines these functions, so they cost the same as the expressions in them.
+-- The functions here read and write three bit fields, which no other SQL decodes: a record's
+-- `meta`, its fence, and a topic's `rules`. The planner inlines these functions, so they cost the
+-- same as the expressions in them.
 --
 -- dedup.claims.meta     bits 0-2  state: 1 in_progress, 2 in_doubt, 3 done, 4 released, 5 issued
 --                       bit 3     the work failed
@@ -128,12 +129,14 @@ CREATE OR REPLACE FUNCTION dedup.reset_meta() RETURNS int
 CREATE OR REPLACE FUNCTION dedup.archived_meta(flags int) RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 3 | flags $$;
 
--- A reservation: the placeholder row that reserve_keys writes in the next segment. It is done, so that the
--- janitor never moves it to a newer one.
+-- The meta of a reservation: a placeholder row that prevents a double grant while the janitor
+-- switches segments (dedup.reserve_keys). Its state is done, so that the janitor never moves it to
+-- a newer segment.
 CREATE OR REPLACE FUNCTION dedup.reservation_meta() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT dedup.with_attempt(dedup.check_meta(), 0) $$;
 
--- Fences. base/home.sql explains the epoch and the timeline.
+-- Fences. The epoch rises with a restore, import or reshard, and the timeline with a failover, so
+-- that no fence is issued twice (base/home.sql).
 
 CREATE OR REPLACE FUNCTION dedup.fence_prefix(epoch int, timeline int) RETURNS bigint
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
@@ -209,6 +212,7 @@ GRANT EXECUTE ON FUNCTION dedup.forever(), dedup.is_running(int), dedup.is_open(
   dedup.has_receipt(int)
   TO dedup_service, dedup_janitor;
 
--- The request hash of a row that reconciliation copied from an archive in order to extend its window.
+-- The request hash of a row that was copied from an archive in order to extend its window, because
+-- another home granted the key too (fallback/reconcile.sql).
 CREATE OR REPLACE FUNCTION dedup.request_of_copy() RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
   SELECT 1::bigint $$;

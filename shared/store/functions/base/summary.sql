@@ -1,13 +1,16 @@
--- dedup.layout_summary is one row from which requests read which segments and archives (record.sql) to
--- search. Its version is replaced whenever those, the home or a topic change, so an instance that knows the
--- version need not verify them again. The version is random, so that neither another database nor this one
--- after a restore can reuse it.
+-- Maintains dedup.layout_summary, one row from which requests read the layout: the list of the
+-- segments (partitions of dedup.claims) and archives to search for a key. Its version is replaced
+-- whenever those, the home or a topic change, so an instance that knows the version need not verify
+-- them again. The version is random, so that neither another database nor this one after a restore
+-- can reuse it.
 --
 -- Triggers refresh it in the transaction of each change, so no writer can forget it, not even an
 -- operator. They run at commit, which makes its row the last lock taken.
 
--- Rebuilds the row. filter_ids are the Bloom filters of the segments and archives. floor_fence is
--- the highest floor: the fence below which the claims of a forgotten topic or group are void.
+-- Rebuilds the row. origin_ms is the base time to which the current segment's stored times are
+-- relative. filter_ids are the Bloom filters of the segments and archives. floor_fence is the
+-- highest value in dedup.floors, which has the lowest fence that is still valid in each forgotten
+-- topic or group.
 CREATE OR REPLACE FUNCTION dedup.refresh_layout_summary() RETURNS void LANGUAGE plpgsql
   SET jit = off AS $$
 BEGIN

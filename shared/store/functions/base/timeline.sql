@@ -10,10 +10,11 @@ CREATE OR REPLACE FUNCTION dedup.wal_timeline() RETURNS int LANGUAGE sql VOLATIL
   SELECT ('x' || substring(pg_walfile_name(pg_current_wal_lsn()) FOR 8))::bit(32)::int $$;
 
 -- Returns the timeline, or 0 on a standby. p_highest and p_boot are dedup.home's timeline and
--- timeline_boot: the last recorded value, and the server start at that time if starts are counted. Callers
--- that issue fences pass p_record, which stores a new value. SQL callers do not record a restart: their open
--- transaction would lock the row, so instances might not record it before the next restart. In plpgsql, a
--- branch that is not taken needs no privilege on the WAL functions.
+-- timeline_boot: the last recorded value, and the server start at that time if starts are counted.
+-- With p_record, it stores a new value; callers that issue fences set that. Applications that call
+-- the SQL API do not record a restart: their open transaction would lock the row, so service
+-- instances might not record it before the next restart. In plpgsql, a branch that is not taken
+-- needs no privilege on the WAL functions.
 CREATE OR REPLACE FUNCTION dedup.timeline_of(p_highest int, p_boot timestamptz, p_record boolean) RETURNS int
   LANGUAGE plpgsql VOLATILE AS $$
 DECLARE
@@ -23,7 +24,8 @@ BEGIN
   IF p_boot IS NULL THEN
     v_timeline := dedup.wal_timeline();
   ELSE
-    -- 2048 issues no fences. Anything higher would look like the next epoch.
+    -- A fence has room for timelines up to 2047. Stop at 2048, which is rejected, because a higher
+    -- value would overflow into the epoch, the counter in a fence's highest bits (home.sql).
     v_timeline := least(p_highest + (p_boot <> pg_postmaster_start_time())::int, 2048);
   END IF;
   IF v_timeline = p_highest THEN RETURN v_timeline; END IF;

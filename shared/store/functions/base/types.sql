@@ -1,9 +1,13 @@
 -- Prepares the changes to types and signatures that CREATE OR REPLACE cannot make. `dedup migrate` runs
 -- this file in the transaction that replaces the functions.
 
--- Adds the attributes that the baseline migration's types lack. A type must not change while an older
--- function is using it. Every call holds the layout lock (locks.sql) in shared mode, so this takes it
--- exclusively. New calls wait for this transaction, which also replaces the functions.
+-- Adds the attributes that the baseline migration's types lack. These types are the rows that the
+-- SQL API returns: dedup.answer for a check or claim, dedup.settled for a completion, release or
+-- extension, and dedup.event_answer for a state machine event.
+--
+-- A type must not change while an older function is using it. Every call holds the advisory lock of
+-- dedup.lock_layout in shared mode, so this takes it exclusively. New calls wait for this
+-- transaction, which also replaces the functions.
 DO $$
 BEGIN
   IF NOT EXISTS (SELECT 1 FROM pg_attribute a

@@ -3,6 +3,10 @@
 -- hash), and an item is a request's position in them. A new key is granted directly: it gets a
 -- record and a fence, the number that identifies the grant. Any other key is judged, which means
 -- that its stored record is compared with the request (judge.sql).
+--
+-- Records are stored in segments (partitions of dedup.claims), of which the current one receives
+-- new keys, and in archives of old keys. A dedup.context lists both, and has the call's time. A
+-- dedup.found holds the records that a lookup found (lookup.sql).
 
 -- Whether a row of the current segment is completed, unexpired and without a stored result. No
 -- request can change such a row, so the instance derives the verdict from the row alone, as it does
@@ -43,7 +47,8 @@ BEGIN
           UNION SELECT (unnest(v_found.archived)).digest
           UNION SELECT unnest(p_to_judge)
           ORDER BY 1) judged
-   -- A fallback home also passes the candidates of requests that it does not decide.
+   -- Skip digests that are not in the batch: fallback/decide.sql also passes the candidates of
+   -- requests that it leaves to the key's own home.
    WHERE p_digests[width_bucket(judged.digest, p_digests)] = judged.digest;
   IF items IS NULL THEN RETURN; END IF;
   records := dedup.arrange_records(v_found, p_to_judge, p_context.now_ms);

@@ -1,13 +1,16 @@
--- The first step of every call from an instance or an application: take the shared layout lock, then
--- read the state of the home (this database) into a dedup.context, which the later steps pass along.
--- The layout is the set of segments (partitions of dedup.claims) and archives that hold keys, and
--- the lock keeps it from changing. The context also has the time, and the epoch and timeline, which
--- rise with a restore or failover and form the high bits of every fence (base/home.sql and
--- base/timeline.sql). The other functions here check that an instance's view of the home is current.
+-- The first step of every call from an instance or an application: take the shared layout lock,
+-- then read the state of the home (this database) into a dedup.context, which the later steps pass
+-- along. The layout is the set of segments (partitions of dedup.claims) and archives that hold
+-- keys, and the lock keeps those that the call has seen usable until it ends (janitor/settle.sql).
+-- The context also has the time, and two counters that form the high bits of every fence: the
+-- epoch, which rises with a restore, and the timeline, which rises with a failover (base/home.sql).
+-- base/summary.sql explains origin_ms and floor_fence.
+--
+-- The other functions here check that a service instance's view of the home is current.
 
--- Takes the layout lock and returns the context. Raises an error on a standby, and in a suspended
--- home. p_is_instance is false for applications that call the SQL API, which must not record a
--- server restart; see dedup.timeline_of.
+-- Takes the layout lock and returns the context. Raises an error on a standby, and in a home that
+-- is suspended, as after a restore. p_is_instance is false for applications that call the SQL API,
+-- which must not record a server restart; see dedup.timeline_of.
 CREATE OR REPLACE FUNCTION dedup.read_context(p_is_instance boolean) RETURNS dedup.context
   LANGUAGE plpgsql AS $$
 DECLARE
@@ -18,7 +21,8 @@ BEGIN
          dedup.timeline_of(this_home.timeline, this_home.timeline_boot,
                            p_is_instance OR this_home.timeline_boot IS NULL),
          dedup.now_ms(),
-         -- The end of the forget log. Read before any record, so that a later forget is beyond it.
+         -- The end of the log of forgotten keys. It is read before any record, so that a later
+         -- forget has a higher position.
          (SELECT forget.pos FROM dedup.forget_position forget),
          pg_sequence_last_value('dedup.forgotten'),
          layout.current_segment, layout.next_segment, layout.origin_ms, layout.segments,

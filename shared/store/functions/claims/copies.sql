@@ -1,8 +1,10 @@
--- Writes copies of records that were granted elsewhere: by another system, another home or a fallback
--- home. Imports, resharding, recovery and the reconciliation of fallback grants call these functions.
--- A dedup.fact is a decoded record (base/record.sql), stored as a row in a segment, which is a
--- partition of dedup.claims. The caller holds the layout lock (base/locks.sql), so the segments that
--- p_context names stay usable.
+-- Writes copies of records whose keys were accepted elsewhere: by another system or another home.
+-- Imports, resharding and recovery call these functions, as does the merge of keys that another
+-- home accepted on this home's behalf (fallback/reconcile.sql).
+--
+-- A dedup.fact is one key's record in decoded form (base/record.sql). It is stored under the key's
+-- digest (a hash) in a segment, which is a partition of dedup.claims. The caller holds the shared
+-- lock of dedup.lock_layout, so the segments that p_context names stay usable.
 
 -- Inserts the records into the current segment, in their order and with their own fences. Skips
 -- digests that already have a row there, and returns the inserted ones. While the janitor switches
@@ -36,9 +38,9 @@ BEGIN
              AND claim.digest = p_digest AND dedup.is_reservation(claim.fence));
 END $$;
 
--- Inserts one record, after the caller has removed the key's old row. Like a grant, it reserves the
--- key in the next segment, if there is one. Raises lock_not_available if another transaction has
--- granted the key since p_reservation_fence was read.
+-- Inserts one record, after the caller has removed the key's old row. During a switch to the next
+-- segment, it also writes a reservation there, as a request does. Raises lock_not_available if
+-- another transaction has accepted the key since p_reservation_fence was read.
 CREATE OR REPLACE FUNCTION dedup.insert_copy(p_context dedup.context, p_record dedup.fact,
     p_reservation_fence bigint) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN

@@ -1,5 +1,5 @@
--- Decides a batch of checks and claims, for service instances, fallback homes (fallback/decide.sql)
--- and applications that call the SQL API.
+-- Decides a batch of checks and claims, for service instances, homes that decide on behalf of
+-- another home (fallback/decide.sql) and applications that call the SQL API.
 --
 -- A key is stored under its digest (a hash), in a location: a segment, which is a partition of
 -- dedup.claims, or an archive of old keys. A new key is granted: it gets `first`, and a row in the
@@ -8,9 +8,11 @@
 --
 -- The lookups take no row locks. If another transaction changes a key before the write, the steps
 -- repeat. The caller sets lock_timeout, forces generic plans, and afterwards calls
--- dedup.mark_topics_used. An array that would be empty, or have only nulls, may be null.
+-- dedup.mark_topics_used, which tracks each topic's latest expiry. An array that would be empty, or
+-- have only nulls, may be null.
 --
---   p_context                  the home's time, segments and archives (context.sql)
+--   p_context                  the home's time, segments and archives, and the base time of
+--                              stored times, origin_ms (context.sql)
 -- One element per topic:
 --   p_topics, p_revisions      its name, and the revision of its settings that the caller knows
 --   p_topic_states             its settings. If null, they are read when a key must be judged

@@ -1,10 +1,14 @@
--- Finishes claims, which means to complete, release or extend them, for instances, applications that
--- call the SQL API, and operators. A request (dedup.finish_item) can change a record only if its claim
--- token has the record's current fence. A dedup.fact is a decoded record, in which `meta` is the state,
--- `ends` the end of the lease and `expires` the end of the window (base/record.sql). A claim's group,
--- key, owner and note are stored separately, as its texts (texts.sql).
+-- Finishes claims, which means to complete, release or extend them, for instances, applications
+-- that call the SQL API, and operators. A request (dedup.finish_item) can change a record only if
+-- its claim token has the record's current fence.
 --
--- p_operation is complete, extend, one of the releases in release.sql, or not_happened (verify.sql).
+-- A record is what the home stores for a key, under its digest (a hash). A dedup.fact is a decoded
+-- record, in which `meta` is the state, `ends` the end of the lease and `expires` the end of the
+-- window (base/record.sql). A claim's group, key, owner and note are stored separately, as its
+-- texts (texts.sql).
+--
+-- p_operation is complete, extend, one of the releases in release.sql, or not_happened. That one
+-- ends a verification: a consumer's check of whether the work of a key in doubt ran (verify.sql).
 -- Each request gets a dedup.finish_row as its response, with one of these statuses:
 --   done, released, extended  the operation was applied
 --   happened                  a completion has ended a verification; verify.sql has further statuses
@@ -13,8 +17,8 @@
 --   lease-lost, forgotten     the token is no longer valid. The row has the key's current record, if any
 --   busy, contended           the key is locked; base/codes.sql explains the difference
 
--- Whether a claim was forgotten with its topic or group. Such a forget stores a floor: a fence below
--- which all claims are void. The floor of a whole topic has the group ''.
+-- Whether a claim was forgotten with its topic or group. Such a forget stores a floor in
+-- dedup.floors: the lowest fence that is still valid. The floor of a whole topic has the group ''.
 CREATE OR REPLACE FUNCTION dedup.is_floored(p_topic text, p_group text, p_fence bigint)
   RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -140,8 +144,9 @@ BEGIN
   RETURN v_response;
 END $$;
 
--- Stores the results of completed claims, and deletes their texts unless the topic has
--- keep_key = always. The arrays have one element per claim.
+-- Stores the results of completed claims, and deletes their texts. If the topic has
+-- `keep_key = always`, the texts get rows of their own instead (unpack_texts). The arrays have one
+-- element per claim.
 CREATE OR REPLACE FUNCTION dedup.after_completions(p_context dedup.context,
     p_requests dedup.finish_item[], p_records dedup.fact[], p_keep_results_ms bigint[],
     p_keeps_key boolean[]) RETURNS void LANGUAGE plpgsql AS $$
@@ -262,7 +267,8 @@ BEGIN
       v_keep_results_ms := v_keep_results_ms || v_topic.keep_results_ms;
       v_keeps_key := v_keeps_key || (v_topic.keep_key = 'always' IS TRUE);
       v_has_notes := v_has_notes OR v_request.note IS NOT NULL;
-      -- If the record now outlives its original window, raise the topic's bound in dedup.topic_use.
+      -- If the record now outlives its original window, raise the upper bound for the expiry of the
+      -- topic's records (dedup.topic_use).
       IF p_operation = 'extend' AND v_record.ends > v_record.expires
         AND v_topic.topic_id IS NOT NULL THEN
         PERFORM dedup.mark_topic_used(v_topic.topic_id, v_record.ends, p_context.now_ms);

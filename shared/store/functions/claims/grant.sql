@@ -1,15 +1,19 @@
--- Grants keys: writes a new record for each request that gets `first`. judge.sql and takeover.sql call
--- dedup.grant_keys with dedup.request values (checks and claims), which may mix topics, windows and
--- leases. Each grant gets a fence, the rising number that identifies it, and a row in the current
--- segment (partition of dedup.claims). This file also manages reservations, the placeholder rows
--- that prevent a double grant while the janitor switches segments.
+-- Grants keys: writes a new record for each request that gets `first`. judge.sql and takeover.sql
+-- call dedup.grant_keys with dedup.request values (checks and claims), which may mix topics,
+-- windows and leases. Each grant gets a fence, the rising number that identifies it, and a row
+-- under the key's digest (a hash) in the current segment, the partition of dedup.claims that
+-- receives new keys. A dedup.context has the call's time and segments (context.sql).
+--
+-- This file also manages reservations, the placeholder rows that prevent a double grant while the
+-- janitor switches segments.
 
 -- The request's window, lengthened if necessary to reach its minimum expiry (keep_until).
 CREATE OR REPLACE FUNCTION dedup.window_of(p_request dedup.request, p_now bigint) RETURNS bigint
   LANGUAGE sql IMMUTABLE AS $$ SELECT greatest(p_request.window_ms, p_request.keep_until - p_now) $$;
 
--- Rebuilds the record that a grant stored, as a dedup.fact, without reading its row. p_origin is the
--- time from which the segment's stored times count. An instance does the same in `claims/request.rs`.
+-- Rebuilds the record that a grant stored, in decoded form (dedup.fact), without reading its row.
+-- p_origin is the time from which the segment's stored times count. An instance does the same in
+-- `claims/request.rs`.
 CREATE OR REPLACE FUNCTION dedup.granted_fact(p_request dedup.request, p_fence bigint, p_attempt int,
     p_now bigint, p_origin bigint) RETURNS dedup.fact LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
@@ -39,9 +43,10 @@ BEGIN
       FROM unnest(p_topics) listed);
 END $$;
 
--- Grants each request that has no record in p_records and is not past its first_until. Returns a
--- fence for each granted request, and null for the others. Raises unique_violation if another
--- transaction has granted one of the keys since the lookup.
+-- Grants each request that has no record in p_records and is not past its first_until, the time
+-- from which its message is too old to be `first`. Returns a fence for each granted request, and
+-- null for the others. Raises unique_violation if another transaction has granted one of the keys
+-- since the lookup.
 --
 -- To replace old records, the caller passes each request's attempt number and a description of the
 -- previous attempt (p_replaced). Every request is then granted.
@@ -83,8 +88,8 @@ BEGIN
     dedup.fence_prefix(p_context.epoch, p_context.timeline),
     p_context.forget_pos, p_context.forget_count, p_context.origin_ms, p_context.now_ms,
     v_digests, v_request_hashes, v_fingerprints, v_windows, v_leases, p_attempts);
-  -- Store the texts (group, key and owner; see texts.sql) of each claim, and of each check whose
-  -- topic keeps its keys.
+  -- Store the readable group, key and owner ("texts") of each claim, and of each check whose topic
+  -- has keep_key = always. Packed texts share a row; see texts.sql.
   IF v_has_texts THEN
     PERFORM dedup.store_texts(
               p_packs => item.packs,

@@ -6,7 +6,8 @@
 -- lookup reports in the decoded record (dedup.fact) that it never expires, so every verdict treats it
 -- correctly without knowing about holds.
 
--- Whether an open claim is in doubt, or past the end of its lease (`ends`) or window (`expires`).
+-- Whether a claim is open (neither completed nor freed for a retry), and is in doubt or past the
+-- end of its lease (`ends`) or window (`expires`).
 CREATE OR REPLACE FUNCTION dedup.is_overdue(meta int, expires bigint, ends bigint, now bigint)
   RETURNS boolean LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT dedup.is_open(meta) AND (NOT dedup.is_running(meta) OR now >= least(expires, ends)) $$;
@@ -18,10 +19,10 @@ CREATE OR REPLACE FUNCTION dedup.is_held(meta int, expires bigint, ends bigint, 
   SELECT dedup.has_hold_policy(rules) AND dedup.is_overdue(meta, expires, ends, now)
      AND greatest(expires, ends) > hold_from $$;
 
--- is_held for a row of dedup.claims. The row names no topic, so that comes from the claim's texts
--- (its topic, group, key and owner; see texts.sql). A claim that was forgotten with its topic or
--- group is not held: forgetting stores a minimum fencing token in dedup.floors, and claims with a
--- lower one count as deleted.
+-- is_held for a row of dedup.claims, whose times are offsets from its partition's origin_ms. The
+-- row names no topic, so that comes from the claim's texts (its topic, group, key and owner; see
+-- texts.sql). A claim that was forgotten with its topic or group is not held: forgetting stores a
+-- minimum fencing token in dedup.floors, and claims with a lower one count as deleted.
 CREATE OR REPLACE FUNCTION dedup.is_held_row(p_row dedup.claims, p_now bigint) RETURNS boolean
   LANGUAGE plpgsql STABLE SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_bitmapscan = off SET jit = off AS $$
@@ -79,10 +80,10 @@ CREATE OR REPLACE FUNCTION dedup.expiry_after_hold(p_record dedup.fact, p_topic 
     THEN dedup.after(p_record.at_ms, greatest(p_topic.window_ms, p_record.expires - p_record.first_seen))
     ELSE p_record.expires END $$;
 
--- After expiry_after_hold has given a record a new window, extends the two things that must last as
--- long: the latest expiry of the topic's records (dedup.topic_use), and the row of dedup.taken that
--- says which fallback home granted the key. That home is the record's origin, and origin_until is how
--- long it must be remembered.
+-- Extends two things that must last as long as a record, after expiry_after_hold has given it a new
+-- window. One is the latest expiry of the topic's records (dedup.topic_use). The other exists only
+-- if another home accepted the key on this home's behalf: the row of dedup.taken that names that
+-- home, which is needed until origin_until_ms (fallback/grants.sql).
 CREATE OR REPLACE FUNCTION dedup.record_new_window(p_record dedup.fact, p_topic_id int) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE

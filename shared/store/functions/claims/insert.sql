@@ -1,7 +1,7 @@
 -- The one insert that grants keys, which means that they get a record and the verdict `first`. REST
--- requests, the SQL API, state machine events and fallback homes all reach it. Each key's row goes
--- into a segment (a partition of dedup.claims), under its digest (a hash), and gets a fence, the
--- rising number that identifies the grant. base/record.sql explains the columns.
+-- requests, the SQL API, state machine events and decisions on behalf of another home all reach it.
+-- Each key's row goes into a segment (a partition of dedup.claims), under its digest (a hash), and
+-- gets a fence, the rising number that identifies the grant. base/record.sql explains the columns.
 
 -- The end of a window or lease of p_span ms that begins now, encoded as a segment stores it. p_origin
 -- is the time from which the segment's stored times count (base/clock.sql).
@@ -21,9 +21,10 @@ CREATE OR REPLACE FUNCTION dedup.no_request_hash() RETURNS bigint LANGUAGE sql I
 -- ON CONFLICT would make every insert 50% more expensive.
 --
 -- Request hashes, fingerprints, leases and attempts are optional. A check has no lease, and a lease
--- ends with its window at the latest. p_forget_count (the sequence dedup.forgotten) and the optional
--- p_forget_pos (the end of the forget log) reveal a concurrent forget; see redraw_fences. Read them
--- together with p_fence_prefix, which is the high bits of the home's fences.
+-- ends with its window at the latest. p_forget_count (a sequence that counts forgets) and the
+-- optional p_forget_pos (the end of the log of forgotten keys) reveal a concurrent forget; see
+-- redraw_fences. Read them together with p_fence_prefix, which is the high bits of the home's
+-- fences.
 CREATE OR REPLACE FUNCTION dedup.insert_records(p_segment int, p_fence_prefix bigint,
     p_forget_pos bigint, p_forget_count bigint, p_origin bigint, p_now bigint, p_digests uuid[],
     p_request_hashes bigint[], p_fingerprints int[], p_windows bigint[], p_leases bigint[],

@@ -1,12 +1,13 @@
--- Judges checks and claims whose keys may have records, and writes the outcome, for dedup.decide_keys
--- (decide.sql) and state machine events. To judge is to compare a request with its key's record, by
--- the rules in verdict.sql. The input is a dedup.found, which is the result of a lookup (lookup.sql)
--- and contains decoded records (dedup.fact). The output is a dedup.decisions: a fence for each new key,
--- and a dedup.decision with the resulting record for every other request.
+-- Judges checks and claims whose keys may have records, and writes the outcome, for
+-- dedup.decide_keys (decide.sql) and state machine events. To judge is to compare a request with
+-- its key's record, by the rules in verdict.sql. The input is a dedup.found, which is the result of
+-- a lookup (lookup.sql) and contains what is stored for each key, in decoded form (dedup.fact). The
+-- output is a dedup.decisions: a fence for each new key, and a dedup.decision with the resulting
+-- record for every other request.
 
 -- Returns, for each request, its record and verdict, or null if it has no record. If a key is both
 -- archived and in dedup.claims, the archived record is used only if the row is expired, released or
--- lapsed.
+-- lapsed (its lease has expired).
 CREATE OR REPLACE FUNCTION dedup.judge_records(p_topics dedup.topic_state[],
     p_requests dedup.request[], p_found dedup.found)
   RETURNS dedup.found_record[] LANGUAGE plpgsql STABLE AS $$
@@ -32,10 +33,10 @@ BEGIN
             OFFSET 0) judged);
 END $$;
 
--- Acts on the verdicts in p_records, the result of judge_records: grants new keys, replaces records
--- and renews leases, each for all requests at once. p_stored are the rows that the lookup read.
--- Raises unique_violation or DD998 (dedup.raise_record_changed) if another transaction has changed
--- one of the keys since.
+-- Acts on the verdicts in p_records, the result of judge_records: grants new keys (stores them and
+-- returns `first`), replaces records and renews leases, each for all requests at once. p_stored are
+-- the rows that the lookup read. Raises unique_violation or DD998 (dedup.raise_record_changed) if
+-- another transaction has changed one of the keys since.
 CREATE OR REPLACE FUNCTION dedup.write_decisions(p_context dedup.context,
     p_topics dedup.topic_state[], p_requests dedup.request[], p_records dedup.found_record[],
     p_stored dedup.claims[]) RETURNS dedup.decisions LANGUAGE plpgsql AS $$
@@ -134,8 +135,9 @@ BEGIN
   END IF;
 END $$;
 
--- Adds the locations of Bloom filter hits (segment ids and negated archive ids) to the context's
--- segments and archives, which are searched for every key.
+-- Makes the lookup search the locations of Bloom filter hits for every key, by adding them to the
+-- context's lists. A location is the id of a segment (partition of dedup.claims) or the negated id
+-- of an archive.
 CREATE OR REPLACE FUNCTION dedup.with_locations(p_context dedup.context, p_locations int[])
   RETURNS dedup.context LANGUAGE plpgsql STABLE AS $$
 BEGIN

@@ -10,9 +10,10 @@
 -- The PL/pgSQL functions are STABLE, so all their statements share one snapshot and cannot miss a
 -- record that is moving to another segment or archive.
 
--- Returns a row with its times in Unix milliseconds, or nothing if lookups must ignore it. A frozen
--- segment is being archived and never changes: its unfinished claims have moved to a newer one, and
--- rows in dedup.tombstones hide its forgotten keys. A cold segment has been archived, but stays
+-- Returns a row with its times converted from offsets to its segment's origin_ms into Unix
+-- milliseconds, or nothing if lookups must ignore it. A frozen segment is being archived and never
+-- changes: its unfinished claims have moved to a newer one, and rows in dedup.tombstones, whose
+-- `place` is the segment's id, hide its forgotten keys. A cold segment has been archived, but stays
 -- readable for transactions that read the list of segments before that.
 CREATE OR REPLACE FUNCTION dedup.decode_row(p_row dedup.claims)
   RETURNS TABLE (segment_id int, digest uuid, fence bigint, request_hash bigint, fingerprint int,
@@ -60,9 +61,10 @@ BEGIN
 END $$;
 
 -- Searches p_archives for all digests, and the archive of each candidate for that candidate.
--- Returns at most one record per digest, or null. A key that is found counts even if another archive
--- is unreadable. A record with a fingerprint or inbox receipt takes precedence over an imported one
--- without, as its row did.
+-- Returns at most one record per digest, or null. A key that is found counts even if another
+-- archive is unreadable. If several archives have the key, an entry with a fingerprint or inbox
+-- receipt (base/record.sql) wins over an imported one without, as its row did before it was
+-- archived.
 CREATE OR REPLACE FUNCTION dedup.find_archived(p_digests uuid[], p_archives int[],
     p_candidates uuid[], p_locations int[], p_now bigint)
   RETURNS dedup.fact[] LANGUAGE plpgsql STABLE AS $$
@@ -83,8 +85,9 @@ BEGIN
    WHERE candidate.location < 0;
   -- False positives of the filters end here, without the start-up cost of the next statement.
   IF p_candidates IS NULL THEN RETURN NULL; END IF;
-  -- An archive stores no fence, so 0 stands for it. Without an exact first_seen, the archive's time
-  -- range takes its place.
+  -- An entry's `class` is an index into its archive's list of expiries and flags. An archive stores
+  -- no fence, so 0 stands for it. Without an exact first_seen, the archive's time range takes its
+  -- place.
   RETURN ARRAY(
     SELECT DISTINCT ON (matched.digest)
            CASE WHEN archived.expires IS NULL
@@ -167,8 +170,8 @@ END $$;
 
 -- Returns, for each digest, the row that is its record, or null. A key can have rows in several
 -- segments. They rank by being unexpired, then by state (dedup.row_precedence), then by highest
--- fence. Reservations (placeholder rows; see dedup.reserve_keys) are ignored, and a held claim is
--- returned as never expiring (holds.sql).
+-- fence. Reservations (placeholder rows; see dedup.reserve_keys) are ignored, and a claim that is
+-- held in doubt is returned as never expiring (holds.sql).
 CREATE OR REPLACE FUNCTION dedup.choose_rows(p_digests uuid[], p_rows dedup.claims[], p_now bigint)
   RETURNS dedup.found_record[] LANGUAGE plpgsql STABLE AS $$
 BEGIN

@@ -1,5 +1,7 @@
--- Helpers that finish.sql calls when a consumer releases a claim. A dedup.fact is a decoded record:
--- `at_ms` is when it was read, `ends` the end of its lease, and `expires` the end of its window.
+-- Helpers that finish.sql calls when a consumer releases a claim. A dedup.fact is a key's stored
+-- record in decoded form: `meta` is its state bits, `at_ms` when it was read, `ends` the end of its
+-- lease, and `expires` the end of its window.
+--
 -- The operation says what is known about the consumer's work:
 --   release      it failed, and the topic's on_failure decides whether it may run again
 --   no_effect    it failed without an effect
@@ -24,8 +26,9 @@ BEGIN
       p_record.meta := dedup.lapsed_meta(p_record.meta);
     END IF;
   ELSIF dedup.attempt_of(p_record.meta) > 1 THEN
-    -- Only the number of earlier attempts is known, as for a claim from an older schema. Assume an
-    -- unknown outcome, unless the topic would have held it.
+    -- Only the number of earlier attempts is known, as for a claim from an older schema. Restore an
+    -- expired lease, whose outcome is unknown. Under `on_failure: hold`, restore a release instead,
+    -- because an unknown outcome would have blocked the claim that is being released.
     p_record.meta := dedup.with_attempt(
       CASE WHEN dedup.has_hold_policy(p_rules) THEN dedup.released_meta(p_record.meta)
            ELSE dedup.lapsed_meta(p_record.meta) END,

@@ -8,8 +8,8 @@
 -- binary search, and so that overlapping calls lock in the same order.
 
 -- Deletes the rows. A frozen segment is being archived and cannot change, so a row in
--- dedup.tombstones hides its row instead. That also hides the key in the segment's archive, where
--- expiries are rounded up.
+-- dedup.tombstones hides its row instead; its `place` is the segment's id. The tombstone also hides
+-- the key in the segment's archive, where expiries are rounded up.
 CREATE OR REPLACE FUNCTION dedup.delete_rows(p_rows dedup.claims[], p_is_frozen boolean[])
   RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -41,7 +41,8 @@ BEGIN
 END $$;
 
 -- Overwrites each row with the record at the same position in p_facts, except for its segment and
--- first_seen. A row's times are relative to its segment's origin, and dedup.t_in converts them.
+-- first_seen. A row's times are offsets from its segment's base time (origin_ms), and dedup.t_in
+-- converts them.
 CREATE OR REPLACE FUNCTION dedup.update_rows(p_rows dedup.claims[], p_facts dedup.fact[])
   RETURNS void LANGUAGE plpgsql AS $$
 DECLARE

@@ -1,10 +1,11 @@
--- Finds records with the same lookup as requests (lookup.sql), for operator commands, maintenance
--- and reconciliation with fallback homes. Keys are given by their digests (hashes). A dedup.fact is
--- a decoded record, and a dedup.found_record adds the row that it was read from. The layout is the
--- list of the home's segments (partitions of dedup.claims) and archives.
+-- Finds the stored records of keys, with the same lookup as requests (lookup.sql), for operator
+-- commands, maintenance and fallback/reconcile.sql. Keys are given by their digests (hashes). A
+-- dedup.fact is a decoded record, and a dedup.found_record adds the row that it was read from. The
+-- layout is the list of the home's segments (partitions of dedup.claims) and archives.
 
--- Returns a context with only the time and the layout. Unlike read_context, it also works in a
--- suspended home. The caller must hold the layout lock (janitor/settle.sql).
+-- Returns a dedup.context (context.sql) with only the time and the layout. Unlike read_context, it
+-- also works in a home that is suspended, as after a restore. The caller must hold the shared lock
+-- of dedup.lock_layout, so that the listed segments and archives stay readable.
 CREATE OR REPLACE FUNCTION dedup.read_layout() RETURNS dedup.context LANGUAGE plpgsql STABLE AS $$
 DECLARE
   v_context dedup.context;
@@ -51,8 +52,8 @@ BEGIN
 END $$;
 
 -- Returns every row of the keys, including expired rows and the placeholder rows of
--- dedup.reserve_keys. A held claim is returned with its stored expiry, although it never expires
--- (holds.sql).
+-- dedup.reserve_keys. A claim that is held in doubt is returned with its stored expiry, although it
+-- never expires (holds.sql).
 CREATE OR REPLACE FUNCTION dedup.segment_rows(p_context dedup.context, p_digests uuid[])
   RETURNS TABLE (segment_id int, digest uuid, fence bigint, request_hash bigint, fingerprint int,
                  first_seen bigint, expires bigint, ends bigint, meta int, frozen boolean)
@@ -79,8 +80,8 @@ BEGIN
   RETURN v_record;
 END $$;
 
--- Returns the key's record in the open segment, if it has expired. Its row is still in the unique
--- index, so it blocks the insert of the key's next row.
+-- Returns the key's record in the segment that receives new keys, if it has expired. Its row is
+-- still in the unique index, so it blocks the insert of the key's next row.
 CREATE OR REPLACE FUNCTION dedup.expired_row(p_context dedup.context, p_digest uuid)
   RETURNS dedup.found_record LANGUAGE plpgsql STABLE AS $$
 DECLARE

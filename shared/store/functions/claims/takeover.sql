@@ -1,5 +1,6 @@
--- Lets a request take over an existing record: a retry renews its own expired lease, or a new grant
--- replaces the record. judge.sql calls these functions once it has the verdicts of a batch.
+-- Lets a request take over an existing record: a retry renews its own expired lease, or a request
+-- that gets `first` (a grant) replaces the record. judge.sql calls these functions once it has the
+-- verdicts of a batch.
 --
 -- A dedup.found_record is the result of a lookup: the decoded record (`fact`), its row as it was
 -- read (`stored`) and the verdict. p_items are the positions to handle in p_requests and p_records.
@@ -35,8 +36,9 @@ BEGIN
   RETURN v_decisions;
 END $$;
 
--- Deletes records whose window or lease has expired, or that were released, and their texts
--- (texts.sql). Keeps their grants, to detect that a fallback home granted the same key meanwhile
+-- Deletes records whose window or lease has expired, or that were released, and their texts: the
+-- group, key, owner and note (texts.sql). Copies each record to dedup.past_grants, because another
+-- home may have granted the same key meanwhile, and that conflict must still be detected
 -- (fallback/grants.sql). Returns, by request, the next attempt's number and the dedup.attempt_json
 -- of the old one. After an expired window, the attempts start again at 1.
 CREATE OR REPLACE FUNCTION dedup.retire_records(p_topics dedup.topic_state[],
@@ -69,6 +71,7 @@ BEGIN
          array_agg((prior.record).digest), array_agg((prior.record).fence)
     INTO attempts, replaced, highest_fence, v_digests, v_fences
     FROM old prior;
+  -- clear_origins removes the note of which other home, if any, had granted each old record.
   PERFORM dedup.clear_origins(v_digests), dedup.delete_texts(v_digests, v_fences);
 END $$;
 
@@ -84,8 +87,9 @@ BEGIN
   SELECT array_agg(p_requests[chosen]), array_agg(p_records[chosen]) INTO p_requests, p_records
     FROM unnest(p_items) chosen;
   v_retired := dedup.retire_records(p_topics, p_requests, p_records);
-  -- An old record may have ended after the context was read, even in a later epoch (the leading
-  -- part of a fence). The new grant must follow it, in both time and fence.
+  -- An old record may have ended after p_context was read. Its fence may even have a later epoch,
+  -- the counter in a fence's highest bits (base/home.sql). Read both again, so that the new grant
+  -- has a later time and a higher fence.
   p_context.now_ms := dedup.now_ms();
   IF dedup.fence_epoch(v_retired.highest_fence) > p_context.epoch THEN
     SELECT h.epoch, dedup.timeline() INTO p_context.epoch, p_context.timeline FROM dedup.home h;

@@ -1,6 +1,7 @@
 -- Stores and reads the texts of records. A text is a record's topic, group, key, owner and note:
--- dedup.claims has only a digest, the hash of the key. Grants write texts, so that operators can
--- list claims and a later claim can describe the previous attempt.
+-- dedup.claims has only a digest, the hash of the key. Each grant (a request that gets `first`) of
+-- a claim writes a text, so that operators can list claims and a later claim can describe the
+-- previous attempt.
 --
 -- Most claims complete before anything reads their texts, so a grant packs up to 32 into the arrays
 -- of one row of dedup.packed_texts, which never changes. A packed text is current only while a
@@ -9,7 +10,7 @@
 -- or is still current when sweep_packed_texts_v1 removes its packed row.
 --
 -- Only a transaction that has locked or written a record may write its row in dedup.claim_texts. It
--- must then update the index in unfinished.sql.
+-- must then update dedup.unfinished_claims, from which claims are listed (unfinished.sql).
 
 -- Returns the text of a grant, if it is packed. Its record may have ended since. `p_fence & -32` is
 -- the start of the block of 32 fences in which the packed row's first fence must lie.
@@ -159,8 +160,8 @@ BEGIN
   PERFORM dedup.index_claims(ARRAY[p_digest]);
 END $$;
 
--- Deletes the texts of records in a segment that is being dropped (janitor/drop.sql). Returns how
--- many it skipped because they were locked.
+-- Deletes the texts of records in a segment (partition of dedup.claims) that is being dropped
+-- (janitor/drop.sql). Returns how many it skipped because they were locked.
 CREATE OR REPLACE FUNCTION dedup.delete_unlocked_texts(p_digests uuid[], p_fences bigint[])
   RETURNS int LANGUAGE plpgsql AS $$
 DECLARE

@@ -6,8 +6,9 @@
 -- afterwards, while it has the record locked. Most claims complete while their texts still share a
 -- row of dedup.packed_texts (texts.sql), and are never indexed.
 
--- Returns the index row for a text, if its record is unfinished and in p_segment or a later
--- segment. The second column, list_order, sorts by first_seen and then by the digest.
+-- Returns the index row for a text, if its record is unfinished and in the partition p_segment of
+-- dedup.claims, or a later one. The second column, list_order, sorts by first_seen and then by the
+-- digest.
 CREATE OR REPLACE FUNCTION dedup.as_unfinished(p_text dedup.claim_texts, p_segment int)
   RETURNS SETOF dedup.unfinished_claims LANGUAGE sql STABLE AS $$
   SELECT claim.digest,
@@ -23,7 +24,7 @@ CREATE OR REPLACE FUNCTION dedup.as_unfinished(p_text dedup.claim_texts, p_segme
              AND NOT dedup.is_done(claim.meta)
            LIMIT 1) claim $$;
 
--- Rebuilds the index rows of these digests from their records and texts.
+-- Rebuilds the index rows of these digests (hashes of keys) from their records and texts.
 CREATE OR REPLACE FUNCTION dedup.index_claims(p_digests uuid[], p_segment int DEFAULT 0)
   RETURNS void LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_bitmapscan = off SET jit = off AS $$

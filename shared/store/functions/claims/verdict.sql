@@ -1,7 +1,7 @@
 -- The rules that give a request its verdict when its key already has a record. judge.sql applies
--- them to requests, and claim lists and reconciliation derive a record's state from them. A
--- dedup.fact is a decoded record. base/record.sql decodes `meta` (a record's state bits) and
--- `rules` (a topic's policy bits).
+-- them to requests. Claim lists use them too, as does reconciliation, which merges the keys that
+-- another home accepted on this home's behalf. A dedup.fact is a key's stored record in decoded
+-- form. base/record.sql decodes `meta` (a record's state bits) and `rules` (a topic's policy bits).
 
 -- Returns the verdict as one of these numbers, which verdict_name names. `dedup_core::judge` is the
 -- same table in Rust, and a test compares the two.
@@ -15,8 +15,9 @@
 -- and rec_fingerprint. The request has claim (false for a check), request (the hash of its id) and
 -- fp (its fingerprint, or 0).
 --
--- A released key may be claimed with another fingerprint. A released state machine event may not,
--- because it has already changed its entity.
+-- A fingerprint identifies a message's content, and a different one is a mismatch. But a released
+-- key may be claimed with another fingerprint. A released state machine event may not, because it
+-- has already changed its entity.
 CREATE OR REPLACE FUNCTION dedup.judge_v2(meta int, expires bigint, ends bigint, rec_request bigint,
     rec_fingerprint int, now bigint, claim boolean, request bigint, fp int, rules int)
   RETURNS int LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
@@ -59,14 +60,16 @@ CREATE OR REPLACE FUNCTION dedup.strength(meta int, expires bigint, ends bigint,
     CASE dedup.record_state(meta, expires, ends, now, rules)
       WHEN 'done' THEN 5
       WHEN 'in_progress' THEN 3
-      -- A running claim must not replace a held failure, because its owner could still free the key.
+      -- A running claim must not replace a failure that `on_failure: hold` keeps in doubt, because
+      -- the running claim's owner could still free the key.
       WHEN 'in_doubt' THEN CASE WHEN dedup.is_held_failure(meta) THEN 4 ELSE 3 END
       WHEN 'exhausted' THEN 2
       WHEN 'expired' THEN 0
       ELSE 1 END END $$;
 
--- Until when a grant excludes other owners: the end of its window if it is done or would be in
--- doubt, and otherwise the end of its lease or the time of its release.
+-- Returns the time until which a check or claim keeps other workers from getting its key: the end
+-- of its window if it is done or would be in doubt, and otherwise the end of its lease or the time
+-- of its release.
 CREATE OR REPLACE FUNCTION dedup.exclusive_until(meta int, expires bigint, ends bigint, rules int)
   RETURNS bigint LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT CASE

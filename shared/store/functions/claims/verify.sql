@@ -1,11 +1,13 @@
--- A consumer verifies a key in doubt by checking with the provider whether the work happened. An
--- instance starts the verification after a claim has returned in_doubt, and finish.sql extends or
--- ends it. A dedup.fact is a decoded record, and a dedup.found_record adds its row as it was read.
+-- Starts and ends verifications. A consumer verifies a key in doubt by checking whether the work
+-- happened, for example with its payment provider. An instance starts the verification after a
+-- claim has returned in_doubt, and finish.sql extends or ends it. A dedup.fact is a decoded record,
+-- and a dedup.found_record adds its row as it was read.
 --
 -- The key stays in doubt meanwhile, and its record keeps its attempt and times, so verdicts, lists
 -- and alerts need no special case. Only the fence changes, which invalidates every earlier token.
--- The verifier's lease is in the record's text (its row in dedup.claim_texts). It borrows the
--- column `replaced`, which otherwise holds the previous attempt of a running claim:
+-- The verifier's lease is in the record's text: the row of dedup.claim_texts that has its readable
+-- group, key, owner and note. It borrows the column `replaced`, which otherwise holds the previous
+-- attempt of a running claim:
 --   {"verification": {"fence", "request", "caller", "owner", "is_open", "ends"}}
 
 -- Returns the record's latest verification, or null. p_replaced is from the record's text.

@@ -1,7 +1,8 @@
--- Lists and acknowledges conflicts, for the REST API and for applications that call SQL directly.
--- A conflict is a key that two homes granted (answered with `first`) at overlapping times, so its work
--- may have been done twice. Its `sides` are the two grants, with the winner first. The key's home
--- stores it when a fallback home delivers the other grant (reconcile.sql).
+-- Lists and acknowledges conflicts, for the REST API and for applications that call SQL directly. A
+-- conflict is a key that two homes granted (answered with `first`) at overlapping times, so its
+-- work may have been done twice. Its `sides` are the two grants, with the winner first. The key's
+-- home stores it when a fallback home, which decided the key on its behalf, delivers the other
+-- grant (reconcile.sql).
 
 -- Returns a conflict's key, or null if its whole topic or group was forgotten since. Such a forget
 -- writes a row of dedup.floors with the last conflict id that it covers. The group '' means all groups.
@@ -12,6 +13,7 @@ CREATE OR REPLACE FUNCTION dedup.conflict_key(p_conflict dedup.conflicts) RETURN
      WHERE t.name = p_conflict.topic AND forget_floor.grp IN ('', p_conflict.grp)
        AND p_conflict.id <= forget_floor.conflict_id) $$;
 
+-- Raises an error unless this database has the home id and secret id that the caller expects.
 CREATE OR REPLACE FUNCTION dedup.require_home(p_home uuid, p_secret bytea) RETURNS void
   LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -22,8 +24,8 @@ BEGIN
 END $$;
 
 -- Returns a page of the conflicts with an id below p_before that were found since p_since, newest
--- first. p_open omits acknowledged ones. p_topic, p_in (the home that made one of the two grants) and
--- p_digest (the key's record) are optional filters.
+-- first. p_open omits acknowledged ones. p_topic, p_in (the home that made one of the two grants)
+-- and p_digest (the key's hash) are optional filters.
 CREATE OR REPLACE FUNCTION dedup.conflicts_v1(p_home uuid, p_secret bytea, p_topic text, p_in text,
     p_since bigint, p_open boolean, p_before bigint, p_limit int, p_digest uuid DEFAULT NULL)
   RETURNS TABLE (id bigint, found_ms bigint, topic text, grp text, key text, sides text,

@@ -1,13 +1,17 @@
--- Decides checks and claims, and finishes claims, in a fallback home. Instances call these functions when
--- the home that owns the keys (p_for) is unreachable or in another region (state.sql). The ordinary
--- functions do the work, and the same transaction records it in the journal: the queue of grants (`first`
--- verdicts) to deliver to p_for (entries.sql). A digest is the hash of a key, and a dedup.fact is a
--- decoded record whose `kind` says what happened to it (base/codes.sql).
+-- Decides checks and claims, and finishes claims, in a fallback home: a home that acts on behalf of
+-- the home that owns the keys (p_for). Instances call these functions when p_for is unreachable, or
+-- in another region. The table dedup.sides records which applies (state.sql). The ordinary
+-- functions do the work, and the same transaction records it in the journal: the queue of grants
+-- (`first` verdicts) to deliver to p_for (entries.sql).
+--
+-- A digest is the hash of a key, and a dedup.fact is a decoded record whose `kind` says what
+-- happened to it (base/codes.sql).
 
 -- Returns, for each request, null if this home decides it, and otherwise the reason: kind_elsewhere
--- (ask the key's home) or kind_busy (the key's unfinished claim is being delivered).
--- This home decides the keys of p_eventual topics always, those of `available` topics during an outage,
--- and those that are still in its journal.
+-- (ask the key's home) or kind_busy (the key's unfinished claim is being delivered). This home
+-- always decides the keys of p_eventual, the topics with `consistency: eventual`. It decides those
+-- of topics with `consistency: available` while p_for is unreachable (sides.apart), and any key
+-- that is still in its journal.
 CREATE OR REPLACE FUNCTION dedup.fallback_exclusions(p_for text, p_topics text[], p_eventual text[],
     p_requests dedup.request[]) RETURNS int[] LANGUAGE plpgsql AS $$
 DECLARE
@@ -81,9 +85,10 @@ BEGIN
   RETURN (v_decided.fences, v_decided.decisions)::dedup.decisions;
 END $$;
 
--- Decides a batch of keys of the home p_for, like decide_v4 (api/decide_batch.sql), and journals the
--- grants. Every request must include its group and key. A new key gets no result row: the instance
--- builds its record from at_ms, origin_ms and fences in the last row, which summarizes the call.
+-- Decides a batch of keys of the home p_for, like decide_v4 (api/decide_batch.sql), and journals
+-- the grants. Every request must include its group and key. A new key gets no result row: the
+-- instance builds its record from the last row, which summarizes the call. That row has the time
+-- (at_ms), the base time of stored times (origin_ms) and the fences.
 CREATE OR REPLACE FUNCTION dedup.fallback_decide_v1(p_home uuid, p_secret bytea, p_not_after bigint,
     p_topics text[], p_revisions bigint[], p_filters uuid[], p_candidates uuid[], p_locations int[],
     p_digests uuid[], p_requests dedup.request[], p_for text)
@@ -105,6 +110,7 @@ DECLARE
   v_decisions  dedup.decision[];
   v_summary    dedup.decide_row;
 BEGIN
+  -- A reshard may have left outdated copies of these keys here (leftovers.sql).
   PERFORM dedup.remove_leftover_copies(p_for, ARRAY(SELECT p_digests[pos] FROM unnest(v_items) pos))
     WHERE EXISTS (SELECT FROM dedup.moves, dedup.home h WHERE h.home_id = p_home);
   v_context := dedup.read_context(true);

@@ -1,7 +1,12 @@
--- The sending side of a journal's delivery. A fallback home decides keys in place of their own home
--- (p_for), and queues each grant (`first` verdict) as an entry of its journal (entries.sql). A background
--- task of an instance reads a page of entries with journal_next_v1, passes it to take_in_v1 in p_for
--- (reconcile.sql), and then acknowledges it here with journal_moved_v1.
+-- Delivers keys from a fallback home to their own home. A fallback home decides keys in place of
+-- their own home (p_for), and queues each grant (`first` verdict) as an entry of its journal
+-- (entries.sql). A background task of an instance reads a page of entries with journal_next_v1,
+-- passes it to take_in_v1 in p_for (reconcile.sql), and then acknowledges it here with
+-- journal_moved_v1.
+--
+-- dedup.sides has one row for each p_for (state.sql). In it, `apart` means that p_for is
+-- unreachable, and `at_once` that this home always decides its keys in topics with
+-- `consistency: eventual`.
 
 -- Returns the result that was stored with the entry's completion, if any.
 CREATE OR REPLACE FUNCTION dedup.entry_result(p_entry dedup.journal) RETURNS SETOF dedup.results
@@ -47,8 +52,9 @@ BEGIN
   status := 'ok';
 END $$;
 
--- Removes the records of delivered grants from the writable segments, with their results, key texts
--- and rows in the index of unfinished claims.
+-- Removes the records of delivered grants from the writable segments (partitions of dedup.claims),
+-- with their results, their readable keys (dedup.claim_texts) and their rows in the index of
+-- unfinished claims.
 CREATE OR REPLACE FUNCTION dedup.remove_delivered(p_digests uuid[], p_fences bigint[]) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE
@@ -68,9 +74,9 @@ BEGIN
    WHERE u.digest = delivered.digest AND u.fence = delivered.fence;
 END $$;
 
--- Deletes the entries that the key's home has reconciled, and their records in this home. If this home
--- decides `eventual` topics for p_for, the records of ended grants stay for their window, so that it
--- can recognise redeliveries by itself. Returns ok or wrong-home.
+-- Deletes the entries that the key's home has received and merged, and their records in this home.
+-- If this home decides `eventual` topics for p_for, the records of ended grants stay for their
+-- window, so that it can recognise redeliveries by itself. Returns ok or wrong-home.
 CREATE OR REPLACE FUNCTION dedup.journal_moved_v1(p_home uuid, p_secret bytea, p_for text,
     p_ids bigint[]) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET jit = off SET lock_timeout = '1s' SET plan_cache_mode = force_generic_plan
@@ -96,8 +102,8 @@ BEGIN
     FROM delivered d WHERE NOT v_keeps_ended OR dedup.is_open(d.meta);
   IF v_digests IS NULL THEN RETURN 'ok'; END IF;
   PERFORM dedup.remove_delivered(v_digests, v_fences);
-  -- Here only open claims were to be removed. Those are never frozen or archived, and a later grant
-  -- of the key must stay.
+  -- With v_keeps_ended, only open claims were removed. Those are never frozen or archived, so no
+  -- forget is needed, and one would also remove a later grant of the key.
   IF v_keeps_ended THEN RETURN 'ok'; END IF;
   -- Frozen segments and archives are read-only, so a record in one has to be forgotten instead.
   IF EXISTS (SELECT FROM dedup.segments s WHERE s.state IN ('frozen', 'cold'))

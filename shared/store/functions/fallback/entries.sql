@@ -24,8 +24,9 @@ CREATE OR REPLACE FUNCTION dedup.new_deferred_id() RETURNS bigint LANGUAGE sql A
   SELECT -dedup.new_queued_id() $$;
 
 -- Adds an entry for each grant in p_facts, which has a record or null for each request. p_eventual
--- names the topics that this home always decides for p_for. An entry copies the generations of its
--- topic and group, which count their bulk forgets, so that p_for can tell if it was forgotten since.
+-- names the topics with `consistency: eventual`, which this home always decides for p_for. An entry
+-- copies the generations of its topic and group, which count their bulk forgets, so that p_for can
+-- tell if it was forgotten since.
 CREATE OR REPLACE FUNCTION dedup.journal_grants(p_for text, p_topics text[], p_eventual text[],
     p_requests dedup.request[], p_facts dedup.fact[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -54,8 +55,8 @@ BEGIN
      WHERE decided.kind = dedup.kind_granted();
 END $$;
 
--- Marks the entries of these keys' lapsed claims as released, because a new attempt has replaced them.
--- Otherwise the key's home could treat one as a claim that is still in doubt.
+-- A new attempt has replaced the expired claims of these keys. This marks their entries as
+-- released. Otherwise the key's home could treat one as a claim that is still in doubt.
 CREATE OR REPLACE FUNCTION dedup.release_taken_over(p_digests uuid[]) RETURNS void LANGUAGE plpgsql
   SET enable_seqscan = off AS $$
 BEGIN

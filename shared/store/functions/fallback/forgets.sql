@@ -3,7 +3,7 @@
 -- its forget log (dedup.forget_log). A forget also deletes the key's entries from the journal, the queue
 -- of grants that the fallback home has yet to deliver (entries.sql). A digest is the hash of a key.
 
--- Returns those of p_digests that have a row in a segment, or may be in an archive.
+-- Returns those of p_digests that have a row in dedup.claims, or may be in an archive of old keys.
 CREATE OR REPLACE FUNCTION dedup.stored_keys(p_digests uuid[]) RETURNS uuid[]
   LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -40,8 +40,9 @@ BEGIN
   IF NOT dedup.is_home(p_home, p_secret) THEN RETURN 'wrong-home'; END IF;
   PERFORM FROM dedup.journal j WHERE j.digest = p_digest FOR UPDATE;
   IF NOT FOUND THEN
-    -- Without an entry, only `eventual` topics and `dedup reshard` leave a record here. A forget of
-    -- an unknown key would evict it from caches while its home still has it.
+    -- Without an entry, a record can be here only if this home decides `eventual` topics for
+    -- another home (sides.at_once), or took part in a reshard (dedup.moves). Forgetting a key that
+    -- is not here would evict it from caches while its own home still has it.
     IF NOT EXISTS (SELECT FROM dedup.sides s WHERE s.at_once) AND NOT EXISTS (SELECT FROM dedup.moves)
       OR dedup.stored_keys(ARRAY[p_digest]) = '{}'
     THEN
@@ -90,8 +91,9 @@ BEGIN
     DELETE FROM dedup.journal j WHERE j.digest = v_digest;
     PERFORM dedup.forget_here(v_digest);
   END LOOP;
-  -- An archive has no exact times to show that a grant came after the forget. The journal shows that
-  -- until the grant is delivered, and a null time from forgotten_v2 afterwards.
+  -- A key that was granted after the forget must stay, but an archive has no exact times to show
+  -- that. Until the grant is delivered, its journal entry has the time. Afterwards, forgotten_v2
+  -- returns a null at_ms for the forget, which matches nothing here.
   v_context := dedup.read_layout();
   PERFORM dedup.forget_here(forget.digest)
      FROM unnest(p_digest, p_at) forget(digest, at_ms),
@@ -103,8 +105,9 @@ BEGIN
 END $$;
 
 -- Runs in the key's home. Returns a page of its forget log after the position p_after, for
--- follow_forgets_v2. Here p_for is the fallback home. at_ms is null if that home has delivered a grant
--- of the key from after the forget, which it must keep.
+-- follow_forgets_v2. Here p_for is the fallback home. at_ms is null if that home has delivered a
+-- grant of the key from after the forget, which it must keep. dedup.taken and dedup.past_grants
+-- have the delivered grants (grants.sql).
 CREATE OR REPLACE FUNCTION dedup.forgotten_v2(p_after bigint, p_limit int, p_for text)
   RETURNS TABLE (pos bigint, digest uuid, at_ms bigint)
   LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp

@@ -1,12 +1,17 @@
--- Tracks the grants (`first` verdicts) of a key in its own home, to detect conflicts: two homes granting
--- it at overlapping times. reconcile.sql calls these functions when a fallback home delivers its grants
--- as journal entries, and takeovers and the janitor call them when they replace or drop a record.
+-- Tracks the grants (`first` verdicts) of a key in its own home, to detect conflicts: two homes
+-- granting it at overlapping times. That can happen when a fallback home decides keys on this
+-- home's behalf, for example during an outage. It delivers its grants later, as journal entries
+-- (entries.sql), and reconcile.sql then calls these functions. Requests and the janitor call them
+-- when they replace or drop a record.
 --
---   dedup.fact         A decoded record.
+--   dedup.fact         A key's stored record, decoded (base/record.sql).
 --   dedup.past_grants  The grants that were replaced or lost a conflict. Its row type describes any
 --                      grant, stored or not. A grant excludes other owners until its until_ms.
---   dedup.taken        The journal entries that have arrived. A row with origin_until_ms > 0 is also the
---                      origin of a record: the other home's grant from which that record stems.
+--   dedup.taken        The grants that have arrived from fallback homes. decided_in and fence are
+--                      the granting home and its fence, and home_fence is the fence in this home.
+--
+-- If a record in this home was created from such a grant, that grant is the record's origin. Its
+-- row in dedup.taken is then marked with origin_until_ms > 0, the time until which it must be kept.
 
 -- Returns the time before which all grants of fallback homes have arrived. Homes that stay silent for
 -- a week are not waited for, because the rows of that time may be archived or dropped by then.
@@ -28,8 +33,8 @@ CREATE OR REPLACE FUNCTION dedup.set_reconciled_v1(p_until bigint) RETURNS void
     ON CONFLICT (one) DO UPDATE SET until_ms = excluded.until_ms $$;
 GRANT EXECUTE ON FUNCTION dedup.set_reconciled_v1(bigint) TO dedup_service;
 
--- Until when to keep a record's origin. That is later than the record's expiry, because an archive
--- rounds the expiry up by at most a day.
+-- Returns the value of origin_until_ms for a record. That is later than the record's expiry,
+-- because an archive rounds the expiry up by at most a day.
 CREATE OR REPLACE FUNCTION dedup.origin_until(first_seen bigint, expires bigint) RETURNS bigint
   LANGUAGE sql IMMUTABLE AS $$
   SELECT CASE WHEN expires = dedup.forever() THEN expires

@@ -1,12 +1,13 @@
--- Finds and removes leftover copies: records that `dedup reshard` left in a home that does not own them.
--- It leaves them because most records store only a hash of their key, which does not reveal their shard.
--- The owning home may have changed or forgotten the originals since, so fallback decisions (decide.sql)
--- and operators' lookups and lists must not trust a copy. A row of dedup.moves describes one reshard's
--- transfer of keys from a source home to the new homes.
+-- Finds and removes leftover copies: records that `dedup reshard` left in a home that does not own
+-- them. It leaves them because most records store only a hash of their key, which does not reveal
+-- their shard. The owning home may have changed or forgotten the originals since, so decisions on
+-- that home's behalf (decide.sql) and operators' lookups and lists must not trust a copy. A row of
+-- dedup.moves describes one reshard's transfer of keys from a source home to the new homes.
 
--- Returns those of p_digests that have a leftover copy here. All of them must belong to the home p_for.
--- A record that this home granted as a fallback for p_for is not a copy. Such a record is still in the
--- journal of undelivered grants or, in an `eventual` topic, is newer than the last reshard.
+-- Returns those of p_digests (hashes of keys) that have a leftover copy here. All of them must
+-- belong to the home p_for. A record that this home granted as a fallback for p_for is not a copy.
+-- Such a record is still in the journal of undelivered grants or, in an `eventual` topic, is newer
+-- than the last reshard.
 CREATE OR REPLACE FUNCTION dedup.leftover_copies_v1(p_for text, p_digests uuid[]) RETURNS uuid[]
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
@@ -15,7 +16,8 @@ DECLARE
                              WHERE m.state IN ('switched', 'done', 'received'));
 BEGIN
   IF v_copied_until IS NULL THEN RETURN '{}'; END IF;
-  -- Unless this home decides `eventual` topics for p_for, it keeps no delivered grants.
+  -- Unless this home decides `eventual` topics for p_for (sides.at_once), it deletes each record
+  -- that it has delivered, so a record of any age is a copy.
   IF NOT EXISTS (SELECT FROM dedup.sides s WHERE s.for_home = p_for AND s.at_once) THEN
     v_copied_until := dedup.forever();
   END IF;
@@ -44,10 +46,11 @@ BEGIN
      FROM unnest(dedup.leftover_copies_v1(p_for, p_digests)) copy_digest;
 END $$;
 
--- Whether lists and gauges omit a claim whose key text is not kept. If it was open during a reshard's
--- handover, the old home and all new ones have it. Only the old home lists it, and only while it is in
--- progress or in doubt. In other states, another shard may have granted the key again.
--- The epoch in the claim's fence shows whether it was granted before the handover.
+-- Whether lists and gauges omit a claim that is stored without its readable key, so that its shard
+-- is unknown. If it was open during a reshard's handover, the old home and all new ones have it.
+-- Only the old home lists it, and only while it is in progress or in doubt. In other states,
+-- another shard may have granted the key again. The epoch, a counter in a fence's highest bits,
+-- rises at the handover, and so shows whether the claim is older.
 CREATE OR REPLACE FUNCTION dedup.is_unlisted_copy(p_fence bigint, p_state text) RETURNS boolean
   LANGUAGE plpgsql STABLE AS $$
 BEGIN

@@ -1,10 +1,14 @@
--- Reconciliation: a key's home merges the grants (`first` verdicts) of a fallback home (p_from) into its
--- own records, and stores a conflict where two grants overlap. An instance delivers the grants as entries
--- of that home's journal (entries.sql) by calling take_in_v1, near the end of this file. The table
--- dedup.taken remembers the reconciled entries, so that a delivery can be repeated safely.
+-- Reconciliation: a key's home merges the grants (`first` verdicts) of a fallback home (p_from),
+-- which decided keys on its behalf, into its own records. It stores a conflict where two grants of
+-- a key overlap in time. An instance delivers the grants as entries of that home's journal
+-- (entries.sql) by calling take_in_v1, near the end of this file. The table dedup.taken remembers
+-- the reconciled entries, so that a delivery can be repeated safely.
 --
--- A dedup.fact is a decoded record, p_rules are its topic's policy bits, and a dedup.context has the
--- call's time and the home's segments and archives. grants.sql explains past grants and origins.
+-- A dedup.fact is a key's stored record in decoded form, and p_rules are its topic's policy bits. A
+-- dedup.context has the call's time and the home's segments (partitions of dedup.claims) and
+-- archives. The row type dedup.past_grants describes any grant, and that table keeps the ones that
+-- were replaced or lost a conflict. A record's origin is the other home's grant from which it was
+-- created. grants.sql has the details.
 
 -- How long to recognise an entry that is sent again, and to accept its claim token, in ms: 30 days if
 -- it is not done or has a conflict, and otherwise an hour in an `eventual` topic or a day in others.
@@ -88,8 +92,9 @@ BEGIN
   PERFORM dedup.index_claims(ARRAY[p_grant.digest]);
 END $$;
 
--- The request_hash for a row that is copied from an archived record: its inbox receipt if it has one,
--- and otherwise a constant that marks copies, because an archive keeps no request hashes.
+-- The request_hash for a row that is copied from an archived record: its inbox receipt
+-- (base/record.sql) if it has one, and otherwise a constant that marks copies, because an archive
+-- keeps no request hashes.
 CREATE OR REPLACE FUNCTION dedup.request_of_archived(p_archived dedup.fact) RETURNS bigint
   LANGUAGE sql IMMUTABLE AS $$
   SELECT CASE WHEN dedup.has_receipt(p_archived.meta) THEN p_archived.request_hash

@@ -1,8 +1,13 @@
--- Records in dedup.ownership what is needed to notice and report keys that a failover or restore has
--- lost (docs/decisions.md, 29). A loss is a period whose keys the home may lack. A run is the time
--- under one server start and one epoch, a number that a restore, import or reshard raises
--- (base/home.sql). A checkpoint is a counter that rises about once a second while the home grants
--- keys. admin/ownership.sql updates the runs, and instances call check_last_write_v1.
+-- Detects and records the loss of keys in a failover or restore, so that operators are told
+-- (docs/decisions.md, 29). admin/ownership.sql updates the runs, and service instances call
+-- check_last_write_v1. The one row of dedup.ownership stores:
+--   a loss        a period whose keys the home may lack
+--   runs          the periods under one server start and one epoch, which is a counter that a
+--                 restore, import or reshard raises (base/home.sql)
+--   a checkpoint  a counter that rises about once a second while the home accepts keys
+--
+-- dedup.opened_as() identifies the current server start and copy of the data, and
+-- dedup.opened_with_ms returns the time of the last checkpoint before that start.
 
 -- Names this server and database for operators.
 CREATE OR REPLACE FUNCTION dedup.server_name() RETURNS text LANGUAGE sql STABLE AS $$
@@ -52,10 +57,10 @@ BEGIN
   RETURN NULL;
 END $$;
 
--- Records a loss if a failover or restore has undone the last write that an instance has acknowledged.
--- Checkpoints alone would miss most such losses: they ignore completions, and are a second apart, which is
--- more than a standby usually lags. The arguments describe that write, and p_incarnation / 2048 is the home's
--- epoch at the time.
+-- Records a loss if a failover or restore has undone the last write that an instance has
+-- acknowledged. Checkpoints alone would miss most such losses: they ignore completions, and are a
+-- second apart, which is more than a standby usually lags. The arguments describe that write, and
+-- p_incarnation is the home's epoch * 2048 + its Postgres timeline at the time.
 CREATE OR REPLACE FUNCTION dedup.check_last_write_v1(p_digest uuid, p_fence bigint, p_is_done boolean,
     p_expires_ms bigint, p_incarnation int, p_at_ms bigint) RETURNS void
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$

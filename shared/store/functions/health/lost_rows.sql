@@ -6,8 +6,9 @@
 -- its rows if its file has changed, and neither its sample nor any other row from that time is left.
 -- The loss is recorded for operators (history.sql).
 
--- Lists the tables that hold keys. `segment` is null unless the table is a partition of dedup.claims.
--- `files` identifies the table's file, and changes with a TRUNCATE, rewrite or restore.
+-- Lists the tables that hold keys. `segment` is null unless the table is a partition of
+-- dedup.claims, and is_open marks the one that receives new keys. `files` identifies the table's
+-- file, and changes with a TRUNCATE, rewrite or restore.
 CREATE OR REPLACE FUNCTION dedup.sampled_tables()
   RETURNS TABLE (relation text, segment int, is_open boolean, files text) LANGUAGE sql STABLE AS $$
   SELECT listed.*,

@@ -3,8 +3,9 @@
 -- whether a request would succeed, and diagnosis_v1 lists the home's known problems.
 
 -- Raises the error that a request would get. With p_writes, it also makes the writes of a claim and
--- its completion, and rolls them back. It takes no number from the fence counter, because other homes
--- would conclude that this one has granted a key (admin/ownership.sql).
+-- its completion, and rolls them back. It takes no number from the fence counter, because other
+-- homes would conclude that this one has accepted a key (admin/ownership.sql). dedup.claim_texts
+-- and dedup.packed_texts hold the readable keys of claims.
 CREATE OR REPLACE FUNCTION dedup.probe_v1(p_writes boolean) RETURNS void
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
   SET enable_seqscan = off SET lock_timeout = '500ms' AS $$

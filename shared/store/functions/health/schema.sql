@@ -11,8 +11,9 @@ CREATE OR REPLACE FUNCTION dedup.column_names(p_table oid, p_numbers int2[]) RET
     FROM (SELECT unnest(p_numbers) AS number) listed $$;
 
 -- Returns the missing and invalid objects, or without p_all only those that verdicts depend on.
--- `kind` is that of the object, or else `table` or `WAL logging` if its table is missing or unlogged.
--- It reads pg_class by name, so that the list of segments and their tables come from one snapshot.
+-- `kind` is that of the object, or else `table` or `WAL logging` if its table is missing or
+-- unlogged. It reads pg_class by name, so that the list of partitions (dedup.segments) and their
+-- tables come from one snapshot.
 CREATE OR REPLACE FUNCTION dedup.schema_faults(p_all boolean)
   RETURNS TABLE (relation text, kind text, columns text, detail text, is_essential boolean)
   LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
@@ -119,7 +120,8 @@ BEGIN
   UPDATE dedup.home h SET
     verified_table = CASE WHEN p_is_complete THEN h.tableoid ELSE h.verified_table END,
     verified_start = CASE WHEN p_is_complete THEN pg_postmaster_start_time() END;
-  -- An instance that has verified the home tests only the version in dedup.layout_summary.
+  -- An instance that has verified the home tests only the version in dedup.layout_summary, so
+  -- replace that version to make it verify again.
   PERFORM dedup.refresh_layout_summary();
 EXCEPTION WHEN lock_not_available OR disk_full OR read_only_sql_transaction THEN NULL;
 END $$;
@@ -150,9 +152,9 @@ BEGIN
   PERFORM dedup.refresh_layout_summary();
 END $$;
 
--- Deletes repeated rows, so that a unique index can be built. A segment of dedup.claims keeps one row
--- per digest, and other tables lose only exact copies. Returns how many keys were accepted twice,
--- which shows as rows with different fences.
+-- Deletes repeated rows, so that a unique index can be built. A partition of dedup.claims keeps one
+-- row per digest (the key's hash), and other tables lose only exact copies. Returns how many keys
+-- were accepted twice, which shows as rows with different fences.
 CREATE OR REPLACE FUNCTION dedup.delete_repeated_rows(p_relation text)
   RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE

@@ -19,12 +19,14 @@ DECLARE
   v_table  text;
   v_column text;
 BEGIN
-  -- This row says up to which time the grants of fallback homes have arrived. The right time is
-  -- unknown. Without a row, expired records are kept until instances store a new one.
+  -- dedup.reconciled has the time up to which other homes have delivered the keys that they
+  -- accepted on this home's behalf. The correct time is unknown, so delete the row. Expired records
+  -- are then kept until an instance stores a new one.
   DELETE FROM dedup.reconciled r WHERE r.until_ms > v_future;
   GET DIAGNOSTICS v_total = ROW_COUNT;
 
-  -- segments.origin_ms must stay, because the times of records are relative to it.
+  -- segments.origin_ms must not be reset, because each partition of dedup.claims (a segment) stores
+  -- its times as offsets from it.
   FOR v_table, v_column IN VALUES
     ('segments', 'opened_at_ms'),
     ('segments', 'sealed_at_ms'),
@@ -43,7 +45,7 @@ BEGIN
     v_total := v_total + v_rows;
   END LOOP;
 
-  -- Times in the forget log never decrease, so every later entry inherits a wrong one.
+  -- Times in the log of forgotten keys never decrease, so every later entry inherits a wrong one.
   PERFORM FROM dedup.forget_position p WHERE p.at_ms > v_future FOR UPDATE;
   IF NOT FOUND THEN RETURN v_total; END IF;
   -- Read the clock under the lock, so that no entry gets a time before its forget.
@@ -56,7 +58,7 @@ END $$;
 GRANT EXECUTE ON FUNCTION dedup.reset_future_times_v1(bigint) TO dedup_janitor;
 
 -- Returns a value that changes whenever the janitor may have new work other than by the passing of
--- time: after a grant, a forget or a change of topics or segments, and while a job is unfinished.
+-- time: after a new key, a forget or a change of topics or segments, and while a job is unfinished.
 CREATE OR REPLACE FUNCTION dedup.activity_v1() RETURNS text LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

@@ -1,10 +1,9 @@
 -- Moves or deletes the rows that refer to a segment (a partition of dedup.claims) that the janitor
 -- drops, because it was archived or has expired. Each call does one page.
 --
--- A text is a record's topic, group, key, owner and note (claims/texts.sql). A tombstone hides a
--- forgotten key in an immutable segment or archive, and its `place` is the segment's id or the
--- archive's negated id. A segment is settled once no transaction can still use its earlier state
--- (settle.sql). Its column `parted` says whether its partition still exists.
+-- A segment's state is `cold` if it was archived, and `dropped` if it has expired. Two more columns
+-- of dedup.segments matter here: `settled` is true once every transaction that saw the earlier
+-- state has ended (settle.sql), and `parted` is true while the segment's tables still exist.
 
 -- Moves results that outlive the segment to the segment that receives new writes. Returns how many,
 -- at most p_limit.
@@ -33,9 +32,10 @@ BEGIN
   RETURN v_moved;
 END $$;
 
--- Deletes the texts of the segment's expired or unfinished records, among the p_limit records after
--- p_after. The segment may be detached. `last_digest` is null at the end, and `locked` counts the
--- texts that stay because they are locked.
+-- Deletes the readable group, key, owner and note ("texts"; see claims/texts.sql) of the segment's
+-- expired or unfinished records, among the p_limit records after p_after. The segment may be
+-- detached. `last_digest` is null at the end, and `locked` counts the texts that stay because they
+-- are locked.
 CREATE OR REPLACE FUNCTION dedup.sweep_segment_texts_v1(p_segment int, p_after uuid, p_limit int,
     OUT last_digest uuid, OUT locked int)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
@@ -60,8 +60,10 @@ BEGIN
   locked := dedup.delete_unlocked_texts(v_digests, v_fences);
 END $$;
 
--- After a segment's partition is dropped, moves its tombstones to its archive, so that forgotten keys
--- stay hidden. Deletes them if the archive has expired too. Returns how many, at most p_limit.
+-- A tombstone is a row that hides a forgotten key in a read-only segment or archive. Its `place` is
+-- the segment's id or the archive's negated id. After a segment's tables are dropped, this moves
+-- its tombstones to its archive, so that the keys stay hidden. It deletes them if the archive has
+-- expired too. Returns how many, at most p_limit.
 CREATE OR REPLACE FUNCTION dedup.move_tombstones_v1(p_limit int) RETURNS int LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
   SET enable_seqscan = off SET lock_timeout = '200ms' AS $$

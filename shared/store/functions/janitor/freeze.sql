@@ -1,9 +1,9 @@
 -- Freezes a sealed segment, a partition of dedup.claims that gets no new keys (rotate.sql), so that
 -- it can be archived. The janitor first calls carry_v1 to move ("carry") its unfinished records to
--- the open segment, and then freeze_v1 to make it immutable.
+-- the open segment, which receives new keys, and then freeze_v1 to make it immutable.
 --
--- A dedup.fact is a decoded record, with absolute times. A row's times are relative to its
--- segment's origin: dedup.t_out decodes them, and dedup.t_in encodes them.
+-- A dedup.fact is a decoded record, with absolute times. A row's times are offsets from its
+-- segment's base time (origin_ms): dedup.t_out decodes them, and dedup.t_in encodes them.
 
 -- Whether the row has expired and is not held in doubt (claims/holds.sql).
 CREATE OR REPLACE FUNCTION dedup.has_row_ended(p_row dedup.claims, p_origin bigint, p_now bigint)
@@ -124,10 +124,13 @@ BEGIN
   END LOOP;
 END $$;
 
--- Freezes the segment. Returns frozen, not-sealed, or unfinished if records remain to be carried. A
--- sealed segment gets no new ones once it is settled: once all transactions that saw its earlier
--- state have ended. Until the freeze is settled, requests may still delete done records. not-sealed
--- also covers an unsettled segment, and a home whose keys are being resharded.
+-- Freezes the segment. Returns one of:
+--   frozen
+--   unfinished  some records must still be carried
+--   not-sealed  the segment is not sealed or not settled, or a reshard is moving this home's keys
+--
+-- A segment is settled once all transactions that saw its previous state have ended (settle.sql).
+-- Until then, a sealed segment can still get new records, and a frozen one can lose done records.
 CREATE OR REPLACE FUNCTION dedup.freeze_v1(p_segment int) RETURNS text LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
 BEGIN

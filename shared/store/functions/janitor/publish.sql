@@ -1,7 +1,8 @@
 -- Changes which segments (partitions of dedup.claims) and archives a lookup searches. The janitor
 -- calls these functions when it has built an archive, or when a segment or archive has expired.
 -- Each checks its own conditions and is one short transaction. A segment or archive that it takes
--- out of use stays readable until the transactions that may still use it have ended (settle.sql).
+-- out of use stays readable until the transactions that may still use it have ended. Until then its
+-- row has `settled = false` (settle.sql).
 --
 -- An archive is built from its inputs: at level 0 one frozen (immutable) segment, and at higher
 -- levels the archives that it merges. An imported archive has none. A tombstone hides a forgotten
@@ -35,8 +36,8 @@ BEGIN
   RETURN 'retired';
 END $$;
 
--- Replaces a segment with its archive. The segment's tombstones apply to the archive too. Returns a
--- status of publish_v1.
+-- Replaces a segment with its archive, which gives the segment the state `cold`. The segment's
+-- tombstones apply to the archive too. Returns a status of publish_v1.
 CREATE OR REPLACE FUNCTION dedup.replace_segment(p_archive dedup.archives) RETURNS text
   LANGUAGE plpgsql AS $$
 BEGIN
@@ -47,8 +48,8 @@ BEGIN
 END $$;
 
 -- Replaces the inputs of a merged archive with it, and gives it the tombstones that they got during
--- the merge. The merge has already left out the keys whose tombstones name it in seen_by. Returns a
--- status of publish_v1.
+-- the merge. A tombstone whose seen_by is the merged archive's id needs no copy, because the merge
+-- has already left its key out. Returns a status of publish_v1.
 CREATE OR REPLACE FUNCTION dedup.replace_archives(p_archive dedup.archives) RETURNS text
   LANGUAGE plpgsql AS $$
 DECLARE
@@ -70,7 +71,8 @@ BEGIN
         ON t.place = -merged.archive AND t.seen_by IS DISTINCT FROM p_archive.archive_id
      LIMIT v_late_max + 1);
   IF cardinality(v_late_forgets) > v_late_max THEN RETURN 'forgets'; END IF;
-  -- A key that another input still has was granted again after it was forgotten.
+  -- Write no tombstone if an input without one still has the key: it was then accepted again after
+  -- the forget.
   INSERT INTO dedup.tombstones (digest, place)
     SELECT late.digest, -p_archive.archive_id FROM unnest(v_late_forgets) late(digest)
      WHERE NOT EXISTS (

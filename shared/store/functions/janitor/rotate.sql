@@ -1,10 +1,12 @@
 -- A rotation seals the open segment, the partition of dedup.claims that receives new keys, and
 -- opens the next one. The janitor rotates on a schedule, and an operator can call rotate_v1.
 --
--- Only a unique index stops two concurrent grants of a key, and no index spans two segments. A
--- rotation therefore has two steps, between which each grant also inserts a placeholder row, a
--- reservation, into the next segment. After each step, the transactions that saw the earlier state
--- must end, which makes the change settled (settle.sql).
+-- Only a unique index stops two concurrent requests from both getting `first` for a key (a grant),
+-- and no index spans two segments. A rotation therefore has two steps, between which each grant
+-- also inserts a placeholder row, a reservation, into the next segment. After each step, the
+-- transactions that saw the earlier state must end, which settle.sql waits for and then records in
+-- the column `settled`. The one row of dedup.layout names the open (current) segment and the next
+-- one.
 
 -- Whether the segment is attached, and its tables have no schema fault that prevents its use.
 CREATE OR REPLACE FUNCTION dedup.is_ready_to_open(p_segment int) RETURNS boolean LANGUAGE sql AS $$
@@ -17,7 +19,8 @@ CREATE OR REPLACE FUNCTION dedup.is_ready_to_open(p_segment int) RETURNS boolean
 
 -- The first step: makes the oldest prepared segment the next one. Returns begun (also if it had
 -- begun before), not-prepared, or held if older transactions block it. It does not begin while a
--- transaction runs for longer than p_ms, because grants would pay for reservations until that ends.
+-- transaction runs for longer than p_ms, because every grant would have to write a reservation
+-- until that transaction ends.
 CREATE OR REPLACE FUNCTION dedup.rotate_begin_v1(p_ms int) RETURNS text LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
 DECLARE

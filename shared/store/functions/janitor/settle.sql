@@ -1,5 +1,6 @@
--- Waits for the transactions that may still act on an old layout: the set of segments and archives
--- that hold keys, and their states. The janitor calls settle_v1 between the steps of a change.
+-- Waits for the transactions that may still act on an old layout: the list of the segments
+-- (partitions of dedup.claims) and archives that hold keys, and their states. The janitor calls
+-- settle_v1 between the steps of a change.
 --
 -- Every transaction takes the layout lock, a shared advisory lock, before it reads the layout or a
 -- topic. Its holders are called readers. A change blocks none of them: it commits with `settled =

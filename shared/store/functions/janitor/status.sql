@@ -1,8 +1,15 @@
 -- Reports on segments (partitions of dedup.claims), archives and the janitor's failing tasks.
--- Instances, operators and the janitor read these reports. A segment is prepared, next, open and
--- sealed (rotate.sql), then frozen (freeze.sql), and finally cold, which means archived, or dropped
--- (publish.sql). A `place` is a segment's id or an archive's negated id.
+-- Instances, operators and the janitor read these reports. A `place` is a segment's id or an
+-- archive's negated id. A segment has these states, in order:
+--   prepared  it is empty, and was created in advance
+--   next      it is about to open (rotate.sql)
+--   open      it receives new keys
+--   sealed    it receives no new keys, but its rows can still change
+--   frozen    it is read-only, and is ready to be archived (freeze.sql)
+--   cold      an archive has replaced it (publish.sql)
+--   dropped   its keys have expired
 
+-- origin_ms is the base time to which the times in a segment's rows are relative.
 CREATE OR REPLACE VIEW dedup.segment_list AS
   SELECT segment_id, state, origin_ms, opened_at_ms, sealed_at_ms, filter_id FROM dedup.segments;
 GRANT SELECT ON dedup.segment_list TO dedup_service, dedup_janitor;
@@ -30,9 +37,9 @@ CREATE OR REPLACE FUNCTION dedup.filter_chunk_v1(p_filter uuid, p_n int) RETURNS
 CREATE OR REPLACE FUNCTION dedup.archive_bytes(p_archive dedup.archives) RETURNS bigint
   LANGUAGE sql IMMUTABLE AS $$ SELECT p_archive.blocks::bigint * 8192 $$;
 
--- Segments and archives, for operators. `partition` says whether a segment's tables exist, and
--- `level` how often an archive was merged. The keys of a segment without a filter are an estimate,
--- at 97 rows per page.
+-- Segments and archives, for operators. `partition` (the column `parted`) says whether a segment's
+-- tables exist, and `level` how often an archive was merged. The keys of a segment without a filter
+-- are an estimate, at 97 rows per page.
 CREATE OR REPLACE FUNCTION dedup.segments_v1(OUT place int, OUT state text, OUT from_ms bigint,
     OUT to_ms bigint, OUT keys bigint, OUT bytes bigint, OUT filter_id uuid, OUT filter_bytes bigint,
     OUT filter_keys bigint, OUT level int, OUT expires_ms bigint, OUT partition boolean)

@@ -4,11 +4,12 @@
 -- deduplicates its event id.
 --
 -- If an entity or record has changed since the plan read it, the write is rolled back and planned
--- again. To avoid deadlocks, every caller locks in the same order: the layout (the list of segments
--- and archives), entities, records.
+-- again. To avoid deadlocks, every caller locks in the same order: the shared lock of
+-- dedup.lock_layout, entities, records.
 
 -- Replaces the entities p_old with p_new, or raises DD998 if one no longer equals its p_old. The
--- arrays are parallel and sorted by digest. An element of p_old is null for a new entity.
+-- arrays are parallel and sorted by digest. An element of p_old is null for a new entity. The
+-- settled_* columns summarize the events that have left an entity's history (event_time.sql).
 CREATE OR REPLACE FUNCTION dedup.write_entities(p_digests uuid[], p_old dedup.entities[],
     p_new dedup.entities[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -38,8 +39,9 @@ BEGIN
   END IF;
 END $$;
 
--- Appends p_accepted to the entities' histories. Removes the old events p_settled, but keeps their
--- decisions (decisions.sql). Queues p_untrimmed, whose histories the janitor must shorten.
+-- Appends p_accepted to the entities' histories. Removes p_settled, the old events that leave those
+-- histories, but keeps their decisions: the transitions that retries must get again
+-- (decisions.sql). Queues p_untrimmed, whose histories the janitor must shorten.
 CREATE OR REPLACE FUNCTION dedup.write_history(p_accepted dedup.entity_events[],
     p_settled dedup.settled_event[], p_untrimmed dedup.untrimmed_entities[])
   RETURNS void LANGUAGE plpgsql AS $$
@@ -170,8 +172,9 @@ BEGIN
   RETURN v_applied;
 END $$;
 
--- Returns an event's record in decoded form (dedup.fact). apply_events returns only p_fence for a new
--- record, so this builds it. Any other record is already in p_result.
+-- Returns an event's record in decoded form (dedup.fact). apply_events returns only p_fence for a
+-- new record, so this builds it. Any other record is already in p_result. p_origin is the base time
+-- to which the record's stored times are relative.
 CREATE OR REPLACE FUNCTION dedup.event_fact(p_event dedup.incoming_event, p_result dedup.event_result,
     p_fence bigint, p_window bigint, p_origin bigint) RETURNS dedup.fact LANGUAGE sql IMMUTABLE AS $$
   SELECT CASE WHEN p_fence IS NULL THEN p_result.f ELSE dedup.granted_fact(

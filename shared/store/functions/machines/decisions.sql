@@ -65,8 +65,8 @@ BEGIN
   INSERT INTO dedup.event_decisions SELECT * FROM unnest(p_decisions);
 END $$;
 
--- Prepares an event for keep_settled, if its machine orders by arrival. Its transition can never
--- change, so it needs no separate final one.
+-- Prepares an event for keep_settled, if its machine applies events in the order of their arrival,
+-- not of their event time. Its transition can never change, so it needs no separate final one.
 CREATE OR REPLACE FUNCTION dedup.as_settled(p_event dedup.entity_events) RETURNS dedup.settled_event
   LANGUAGE sql IMMUTABLE AS $$
   SELECT (p_event, /* final_from: */ NULL, /* final_to: */ NULL)::dedup.settled_event $$;

@@ -158,8 +158,9 @@ GRANT EXECUTE ON FUNCTION
   dedup.apply_event(text, text, text, text, timestamptz, bigint, bigint, text, text) TO dedup_app;
 
 -- Returns the entity with the digest p_entity, and its latest events as parallel arrays, sorted by
--- version. settled_state is the state before those events. status is `ok`, or `wrong-home` if p_home
--- and p_secret are not the ids of this home and its secret. base/home.sql explains the incarnation.
+-- version. settled_state is the state before those events. status is `ok`, or `wrong-home` if
+-- p_home and p_secret are not the ids of this home and its secret. `incarnation` rises with every
+-- failover or restore, and is 0 on a standby.
 CREATE OR REPLACE FUNCTION dedup.entity_v1(p_home uuid, p_secret bytea, p_entity uuid,
     OUT status text, OUT incarnation int, OUT entity_version bigint, OUT state text,
     OUT changed_ms bigint, OUT settled_state text, OUT version bigint[], OUT event text[],

@@ -33,9 +33,10 @@ BEGIN
   DELETE FROM dedup.entities e WHERE e.digest = ANY (p_entities);
 END $$;
 
--- Before entities are removed, copies the decisions in their histories to dedup.event_decisions (see
--- decisions.sql). It does so only for an entity with an unexpired event record, which a retry could still
--- find: an open or released claim, or a record with a longer window than the machine has now.
+-- Before entities are removed, copies the transitions in their event histories to
+-- dedup.event_decisions, so that a retry still gets the original response. decisions.sql calls that
+-- settling. The copy is made only for an entity with an unexpired event record, which a retry could
+-- still find: an open or released claim, or a record with a longer window than the machine has now.
 CREATE OR REPLACE FUNCTION dedup.keep_live_decisions(p_definition jsonb, p_entities uuid[],
     p_now bigint)
   RETURNS void LANGUAGE plpgsql AS $$
@@ -109,9 +110,10 @@ BEGIN
 END $$;
 
 -- Returns the digest after which the janitor's pass over all entities continues, or null if no pass
--- is running. Starts a pass if drops_foreign or a machine (its topic's `stamp`) has changed since the
--- last one. drops_foreign says to delete the entities of prefixes that have moved to another home.
--- That waits for a week, because the move exports them later.
+-- is running. Starts a pass if drops_foreign or a machine's definition, which its topic's `stamp`
+-- identifies, has changed since the last one. drops_foreign says to delete the entities of prefixes
+-- that have moved to another home. It becomes true only a week after the move, which leaves time to
+-- export those entities to their new home.
 CREATE OR REPLACE FUNCTION dedup.current_entity_pass(OUT after uuid, OUT drops_foreign boolean)
   LANGUAGE plpgsql AS $$
 DECLARE

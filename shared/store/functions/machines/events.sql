@@ -1,8 +1,11 @@
 -- Decides one state machine event for plan.sql, and writes nothing. An event is two operations: a
--- check or claim of its id, which stores a deduplication record, and a compare-and-set of its entity,
--- such as an order. The record is judged first, then the entity's expected version, then the
--- machine's transitions. An event that is not accepted changes nothing. decisions.sql explains the
--- stored decisions and an entity's history.
+-- check or claim of its id, which stores a deduplication record, and a compare-and-set of its
+-- entity, such as an order. This file tests, in this order, whether the id is a duplicate, whether
+-- the entity has the expected version, and whether the machine allows the transition. An event that
+-- is not accepted changes nothing.
+--
+-- An entity's history is its latest events, and a decision is the stored transition of one event
+-- (decisions.sql). A machine orders events by arrival, or by their event time (event_time.sql).
 
 -- Builds the request that stores an event's record: a claim if it has a lease, and otherwise a check.
 -- Claim lists show its key as `entity#event_id`.

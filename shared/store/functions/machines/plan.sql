@@ -5,6 +5,9 @@
 -- row of dedup.claims that deduplicates its id, and its decision is the stored transition
 -- (decisions.sql). p_candidates and p_locations are the caller's Bloom filter hits for those records
 -- (claims/lookup.sql).
+--
+-- An entity's history is its latest events. Events that leave it are called settled. A machine
+-- orders events by arrival, or by their event time (event_time.sql).
 
 -- Reads what the plan depends on. `entities` are those that exist, sorted by digest. `records`, with
 -- their verdicts, and `decisions` have one element per event, or are null if no record was found.
@@ -144,8 +147,9 @@ BEGIN
       END IF;
     END IF;
 
-    -- 3. Change its entity. Under event time, a new attempt at a known event changes none, but its result
-    -- depends on the history. Its entity is listed too, so that the write fails if that has changed.
+    -- 3. Change its entity. A new attempt at a known event does not change it. But if the machine
+    -- orders by event time, the result depends on the history, so list the entity anyway: the write
+    -- then fails if it has changed.
     IF v_changed[v_last_changed] IS DISTINCT FROM v_digest
       AND (v_verdict IS NULL OR v_by_time AND v_entity.digest IS NOT NULL) THEN
       v_last_changed := v_last_changed + 1;

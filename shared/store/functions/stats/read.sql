@@ -1,5 +1,6 @@
--- Reads the stored verdict counts, whose format series.sql explains. The entry points return JSON, or null if
--- p_home and p_secret do not identify this home.
+-- Reads the verdict counts behind the console and `dedup stats`. A series is the running totals of
+-- one topic, home and consumer group, and series.sql explains its format. The entry points return
+-- JSON, or null if p_home and p_secret do not identify this home.
 
 -- The resolution at which a period is stored, in minutes.
 CREATE OR REPLACE FUNCTION dedup.stats_step(p_minutes int) RETURNS int LANGUAGE sql IMMUTABLE AS $$

@@ -1,5 +1,6 @@
--- Stores the verdict counts that instances report, for 1,455 minutes at most: a day and a quarter hour.
--- series.sql explains how they are stored.
+-- Stores the verdict counts that instances report, for 1,455 minutes at most: a day and a quarter
+-- hour. A series is the running totals of one topic, home and consumer group, and series.sql
+-- explains its format.
 
 -- Returns the counts of verdicts since the previous call for SQL callers: applications that call the SQL
 -- functions directly. api/sql_counters.sql explains their counters, and the `skipped` values.
