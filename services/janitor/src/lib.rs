@@ -11,7 +11,7 @@ use std::time::Duration;
 use dedup_runtime::Config;
 use dedup_runtime::config::{HomeConfig, JanitorConfig};
 use dedup_runtime::shutdown::Shutdown;
-use dedup_store::janitor::{ArchiveSettings, Failpoint, HomeConnection, Janitor, JanitorSettings, SegmentError};
+use dedup_store::janitor::{ArchiveSettings, Failpoint, HomeConnection, Janitor, JanitorSettings, TaskError};
 use dedup_store::{ConnectError, HomeLogin, PgTarget, chain, check_same_copy, watched};
 use tokio_util::sync::CancellationToken;
 
@@ -37,7 +37,7 @@ pub enum JanitorError {
         home: String,
         /// The cause.
         #[source]
-        source: SegmentError,
+        source: TaskError,
     },
 }
 

@@ -21,5 +21,5 @@ mod wire;
 pub use api::openapi_json;
 pub use auth::issuer_keys;
 pub use console::grouped;
-pub use server::{Reread, ServeError, durability, hot_settings, serve};
+pub use server::{Reread, ServeError, durability, redis_settings, serve};
 pub use wire::time_text;

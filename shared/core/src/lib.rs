@@ -34,7 +34,7 @@ mod window;
 pub use claim_token::{ClaimToken, ClaimTokenError};
 pub use cold::{
     BLOCK_BYTES_MAX, BlockBuilder, BlockEntry, BlockError, BlockRow, FILTER_BLOCK_BYTES, FILTER_HEAD_BYTES, Filter, FilterError,
-    FilterHead, FilterLoad, FilterPart, InboxDetails, Key72, KeyDetails, block_sum, filter_blocks, filter_fpr, read_block,
+    FilterHead, FilterLoad, FilterPart, InboxDetails, KeyDetails, ShortDigest, block_sum, filter_blocks, filter_fpr, read_block,
 };
 pub use connection_string::{ConnectionString, ConnectionStringError, TlsMode};
 pub use deployment::DeploymentId;

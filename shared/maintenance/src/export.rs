@@ -10,7 +10,7 @@ use std::sync::mpsc::sync_channel;
 pub use crate::format::EndMarker;
 use crate::format::{Header, LineId, RowKey, TableLine, VERSION, begin_line, write_details};
 use crate::reader::{OriginalKey, Page, Record, RecordId, RecordRow, SourceHome, read};
-use crate::{Error, HomeTopic, ReadScope, Scopes, Session};
+use crate::{Error, HomeTopic, KeyHasher, ReadScope, Session};
 
 /// Pages that may wait for the output.
 const PAGES_AHEAD: usize = 4;
@@ -35,11 +35,11 @@ pub enum ExportError {
     Output(io::Error),
 }
 
-/// Writes the export on a thread of its own, and passes a complete one to `commit`. `scopes` computes the digests of keys. `scope` is
+/// Writes the export on a thread of its own, and passes a complete one to `commit`. `key_hasher` computes the digests of keys. `scope` is
 /// unrelated, and selects the topic and group to export. `progress` receives the number of records in each page.
 pub async fn export<W: Write + Send + 'static>(
     home: &mut Session,
-    scopes: Scopes,
+    key_hasher: KeyHasher,
     scope: &ReadScope,
     out: W,
     commit: fn(W) -> io::Result<()>,
@@ -54,7 +54,7 @@ pub async fn export<W: Write + Send + 'static>(
         home: home.name.clone(),
         secret_id: dedup_core::hex(&home.connection.secret_id()),
         is_full: scope.is_full(),
-        scopes,
+        key_hasher,
         topics: HashMap::new(),
         summary: Summary::default(),
     };
@@ -99,7 +99,7 @@ struct Encoder<W: Write> {
     home: String,
     secret_id: String,
     is_full: bool,
-    scopes: Scopes,
+    key_hasher: KeyHasher,
     /// The names of topics by number.
     topics: HashMap<i32, String>,
     summary: Summary,
@@ -138,7 +138,7 @@ impl<W: Write> Encoder<W> {
             pinned: topics.iter().filter(|t| t.policies.pinned_region.is_some()).map(|t| t.name.clone()).collect(),
         };
         self.topics = topics.iter().map(|topic| (topic.id, topic.name.clone())).collect();
-        self.scopes.renew(topics).map_err(io::Error::other)?;
+        self.key_hasher.renew(topics).map_err(io::Error::other)?;
         write_line(&mut self.out, &header)
     }
 
@@ -146,7 +146,7 @@ impl<W: Write> Encoder<W> {
         if !record.is_duplicate {
             return self.unfinished(record);
         }
-        let Some(id) = identify(record, &self.topics, &mut self.scopes) else {
+        let Some(id) = identify(record, &self.topics, &mut self.key_hasher) else {
             self.summary.unreachable += 1;
             return Ok(());
         };
@@ -191,14 +191,14 @@ impl<W: Write> Encoder<W> {
 }
 
 /// Names a record by its key if an import can derive the digest from that. Returns `None` if its topic was deleted or forgotten.
-fn identify<'a>(record: &'a Record, topics: &'a HashMap<i32, String>, scopes: &mut Scopes) -> Option<LineId<'a>> {
+fn identify<'a>(record: &'a Record, topics: &'a HashMap<i32, String>, key_hasher: &mut KeyHasher) -> Option<LineId<'a>> {
     let Some(OriginalKey { topic, group, key }) = &record.original_key else { return Some(LineId::Digest(record.id)) };
     let topic = topics.get(topic)?;
     // The stored key of a state machine event does not determine its digest.
     if topic.starts_with("machine/") {
         return Some(LineId::Digest(record.id));
     }
-    match scopes.digest(topic, group, key) {
+    match key_hasher.digest(topic, group, key) {
         // Forgetting a topic raises its generation, a counter that is part of the digest. Its older records then no longer match.
         Ok(Some((_, digest))) => record.id.matches(&digest).then_some(LineId::Key { topic, group, key }),
         // This configuration routes the key elsewhere, so an import would skip it.

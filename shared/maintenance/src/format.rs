@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
-use dedup_core::{Digest, FOREVER_MS, Fingerprint, Key72, KeyDetails};
+use dedup_core::{Digest, FOREVER_MS, Fingerprint, KeyDetails, ShortDigest};
 use serde::{Deserialize, Deserializer, Serialize};
 use uuid::Uuid;
 
@@ -191,7 +191,7 @@ pub fn parse_digest(text: &str) -> Option<RecordId> {
     let number = u128::from_str_radix(text, 16).ok()?;
     match text.len() {
         32 => Some(RecordId::Digest(Digest(Uuid::from_u128(number)))),
-        18 => Some(RecordId::Short(Key72::of(&Digest(Uuid::from_u128(number << 56))))),
+        18 => Some(RecordId::Short(ShortDigest::of(&Digest(Uuid::from_u128(number << 56))))),
         _ => None,
     }
 }
@@ -218,10 +218,10 @@ mod tests {
         let line: Line<'_> = serde_json::from_str(&text).expect("a line");
         assert_eq!((line.first_seen_ms, line.expires_ms, line.outcome), (5, FOREVER_MS, Outcome::Failed));
         assert!(matches!(line.digest.as_deref().and_then(parse_digest), Some(RecordId::Digest(read)) if read == digest));
-        let text = written(&LineId::Digest(RecordId::Short(Key72::of(&digest))), 7, false);
+        let text = written(&LineId::Digest(RecordId::Short(ShortDigest::of(&digest))), 7, false);
         let line: Line<'_> = serde_json::from_str(&text).expect("a line");
         assert_eq!((line.expires_ms, line.outcome, line.digest.as_deref()), (7, Outcome::Succeeded, Some("0123456789abcdef01")));
-        assert!(matches!(line.digest.as_deref().and_then(parse_digest), Some(RecordId::Short(read)) if read == Key72::of(&digest)));
+        assert!(matches!(line.digest.as_deref().and_then(parse_digest), Some(RecordId::Short(read)) if read == ShortDigest::of(&digest)));
         let text = written(&LineId::Key { topic: "t", group: "\u{e4} \"", key: "eu:\\\u{2028}" }, 7, false);
         let line: Line<'_> = serde_json::from_str(&text).expect("a line");
         assert_eq!((line.group.as_deref(), line.key.as_deref()), (Some("\u{e4} \""), Some("eu:\\\u{2028}")));

@@ -8,16 +8,16 @@ pub mod doctor;
 pub mod export;
 mod format;
 pub mod import;
+mod key_hasher;
 mod reader;
 pub mod recover;
 pub mod reshard;
-mod scopes;
 mod session;
 mod topics;
 mod writer;
 
+pub use key_hasher::KeyHasher;
 pub use reader::ReadScope;
-pub use scopes::Scopes;
 pub use session::{Error, Session, check_hosts};
 pub use topics::HomeTopic;
 pub use writer::{KeyRecord, Tier};

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use dedup_core::{HomeState, OwnershipMap};
 use dedup_store::ConnectError;
-use dedup_store::janitor::{HomeConnection, SegmentError};
+use dedup_store::janitor::{HomeConnection, TaskError};
 use dedup_store::ownership::{Exchanged, HomeLogin, Hosts, Report, exchange, read_state};
 use dedup_store::postgres::{AdvisoryLock, is_lock_timeout};
 use tokio_postgres::error::SqlState;
@@ -26,7 +26,7 @@ pub enum Error {
     Postgres(#[from] tokio_postgres::Error),
     /// The schema is incomplete, or an archive could not be read or built.
     #[error(transparent)]
-    Segments(#[from] SegmentError),
+    Segments(#[from] TaskError),
     /// The operation is not possible now. The text says what to do.
     #[error("{0}")]
     Refused(String),

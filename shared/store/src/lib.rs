@@ -72,16 +72,16 @@ pub use machines::types::{ChangedEvent, Changes, Effect, Entity, EntityEvents, E
 pub use metrics::{LATENCY_SECONDS, StoreMetrics};
 pub use ownership::{HomeLogin, OutsideCopy, Survey, check_same_copy, positions_in_redis};
 pub use postgres::{
-    Access, ArchiveFailure, CLIENT_VERSION, ConnectError, Durability, Hello, HomeProblem, MigrateError, Migrated, PgTarget, Plan,
+    Access, ArchiveFailure, CLIENT_VERSION, ConnectError, Durability, HomeDescription, HomeProblem, MigrateError, Migrated, PgTarget, Plan,
     ReadPosition, SCHEMA_VERSION, ServerStatus, ShardState, Standbys, TaskFailure, WalArchive, call_wal_archive, check_home, connect_once,
-    create_database, create_default_topic, fetch_hello, migrate, plan_migration, raise_epoch, separate_roles, upgrade_schema,
+    create_database, create_default_topic, describe_home, migrate, plan_migration, raise_epoch, separate_roles, upgrade_schema,
     uses_separate_roles,
 };
 pub use propagation::RegionProgress;
 pub use rejection::{Applied, Rejection, RejectionKind};
 pub use stats::{
-    AGE_BOUNDS_SECONDS, COUNTED_MAX, ClaimCounts, Counts, DuplicateAges, FailureStreak, Figures, HomeFigures, HomeStats, InstanceHealth,
-    InstanceReport, NewCounts, SegmentFigures, SeriesStats, Source, SqlVerdicts, Statistic, StatsHistory, StatsReport,
+    AGE_BOUNDS_SECONDS, COUNTED_MAX, ClaimCounts, Counts, DuplicateAges, FailureStreak, GaugePoller, HomeGauges, HomeStats, InstanceHealth,
+    InstanceReport, NewCounts, SegmentGauges, SeriesStats, Source, SqlVerdicts, Statistic, StatsHistory, StatsReport,
 };
 pub use store::{Store, StoreSettings};
 pub use tools::chain::chain;

@@ -49,7 +49,7 @@ pub async fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
     homes(&config, &mut list).await?;
     match &config.redis {
         Some(redis) => {
-            for found in probe_redis(&dedup_region::hot_settings(redis)).await {
+            for found in probe_redis(&dedup_region::redis_settings(redis)).await {
                 list.add("redis", &found);
             }
         }
@@ -69,7 +69,7 @@ async fn homes(config: &Config, list: &mut Checklist) -> anyhow::Result<()> {
         join_all(ownership::logins(config, "", None)?.into_iter().map(probe_hosts)).await.into_iter().unzip();
     // Redis and the other homes record how far each home's history has advanced (its position). A database that is behind that, as after
     // a restore, is suspended: it rejects all requests. `Survey` holds the state of all homes, and its `map` has these positions.
-    let redis_positions = positions_in_redis(&logins, config.redis.as_ref().map(dedup_region::hot_settings).as_ref()).await;
+    let redis_positions = positions_in_redis(&logins, config.redis.as_ref().map(dedup_region::redis_settings).as_ref()).await;
     let (mut survey, table) = (Survey::read(&logins).await, config.home_table());
     survey.map.merge(&redis_positions);
     for (login, hosts) in logins.iter().zip(hosts) {

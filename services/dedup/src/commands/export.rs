@@ -46,8 +46,8 @@ pub struct ExportArgs {
 
 /// Exports a consistent snapshot of the home, and prints a summary.
 pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
-    let (mut home, scopes) = own_home::open(&args.config, args.home.as_deref()).await?;
-    let topic = args.topic.as_deref().map(|topic| scopes.topic(topic).map(|known| known.id)).transpose()?;
+    let (mut home, key_hasher) = own_home::open(&args.config, args.home.as_deref()).await?;
+    let topic = args.topic.as_deref().map(|topic| key_hasher.topic(topic).map(|known| known.id)).transpose()?;
     if topic.is_some() {
         note(
             "exporting only records whose key text is stored (keep_key = \"always\"); other records do not identify their topic. \
@@ -60,8 +60,8 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
     let (began, mut progress) = (Instant::now(), Progress::new("records"));
     let count = |records| progress.add(records);
     let exported = match args.output.as_deref().map(WholeFile::create_private).transpose().with_context(cannot_write)? {
-        Some(file) => export(&mut home, scopes, &scope, file, WholeFile::commit, count).await,
-        None => export(&mut home, scopes, &scope, io::stdout(), |_| Ok(()), count).await,
+        Some(file) => export(&mut home, key_hasher, &scope, file, WholeFile::commit, count).await,
+        None => export(&mut home, key_hasher, &scope, io::stdout(), |_| Ok(()), count).await,
     };
     progress.end();
     let Summary { end, unfinished, unreachable } = exported.map_err(|error| match error {

@@ -2,15 +2,15 @@
 
 use anyhow::{Context, bail};
 use dedup_maintenance::doctor::home_secret;
-use dedup_maintenance::{Scopes, Session, check_hosts};
+use dedup_maintenance::{KeyHasher, Session, check_hosts};
 use dedup_runtime::output::note;
 use dedup_store::{HomeLogin, check_same_copy};
 
 use super::config;
 
-/// Logs in as the janitor's Postgres user to the home of this name, or to the region's only one. Also returns the `Scopes`: the topics,
+/// Logs in as the janitor's Postgres user to the home of this name, or to the region's only one. Also returns the `KeyHasher`: the topics,
 /// routes and secret that turn keys into their stored hashes.
-pub async fn open(config: &config::ConfigArgs, name: Option<&str>) -> anyhow::Result<(Session, Scopes)> {
+pub async fn open(config: &config::ConfigArgs, name: Option<&str>) -> anyhow::Result<(Session, KeyHasher)> {
     let config = config.load()?;
     let own: Vec<_> = config.own_homes().filter(|h| name.is_none_or(|name| name == h.name)).collect();
     let [home] = own.as_slice() else { bail!("pass --home with the name of one of this region's homes") };
@@ -34,8 +34,8 @@ pub async fn open(config: &config::ConfigArgs, name: Option<&str>) -> anyhow::Re
     check_hosts(&own, note).await?;
     let connection = dedup_janitor::connect_to(&target, &config, home, |_| {}).await.with_context(why)?;
     let session = Session { name: home.name.clone(), connection };
-    let scopes = Scopes::read(&session, secret, config.home_table(), config::home_id(&config, home)).await?;
-    Ok((session, scopes))
+    let key_hasher = KeyHasher::read(&session, secret, config.home_table(), config::home_id(&config, home)).await?;
+    Ok((session, key_hasher))
 }
 
 /// Names the variable that a password comes from, for the message about a failed login.

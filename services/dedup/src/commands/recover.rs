@@ -67,7 +67,7 @@ pub async fn run(args: RecoverArgs) -> anyhow::Result<ExitCode> {
     };
     let home = config.homes.iter().find(|home| home.name == name);
     let home = home.with_context(|| format!("--home {name}: unknown home; pass a name from [[homes]] in the configuration"))?;
-    let redis = config.redis.as_ref().map(dedup_region::hot_settings);
+    let redis = config.redis.as_ref().map(dedup_region::redis_settings);
     let logins = ownership::logins(&config, name, owner)?;
     if !args.as_copy {
         ownership::check_targets(&config, &logins, |other| other.name == name).await?;

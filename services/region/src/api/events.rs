@@ -150,7 +150,7 @@ async fn apply_each_once(
             && !granted.insert(decision.digest)
             && decision.replayed
         {
-            query.request = RequestIdentity::Made(rand::random());
+            query.request = RequestIdentity::Generated(rand::random());
             positions.push(position);
             repeats.push(query.clone());
         }

@@ -30,7 +30,7 @@ use crate::telemetry::metrics::watch_certificate;
 
 pub use self::error::ServeError;
 pub use self::reload::Reread;
-pub use self::setup::{durability, hot_settings};
+pub use self::setup::{durability, redis_settings};
 
 /// The time allowed at shutdown for deregistering from the homes, and for flushing traces.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);

@@ -11,8 +11,8 @@ use dedup_runtime::metrics::{Identity, Metrics, MetricsError, SERIES_MAX_DEFAULT
 use dedup_runtime::traces::Traces;
 use dedup_store::longer_in_tests;
 use dedup_store::{
-    ConnectError, Durability, Figures, Hello, HomeLogin, HomeSettings, HotKind, HotSettings, HotTier, LocalTier, PgTarget, Store,
-    StoreMetrics, StoreSettings, Survey,
+    ConnectError, Durability, GaugePoller, HomeDescription, HomeLogin, HomeSettings, HotKind, HotSettings, HotTier, LocalTier, PgTarget,
+    Store, StoreMetrics, StoreSettings, Survey,
 };
 use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
@@ -50,7 +50,7 @@ pub async fn read_membership(config: &Config, stop: &CancellationToken) -> Resul
     loop {
         let configured_secret_id = configured.as_ref().map(Secret::id);
         // A home's "hello" is its identity and settings. A database without the schema has none.
-        match dedup_store::fetch_hello(&target).await {
+        match dedup_store::describe_home(&target).await {
             Ok(hello) => {
                 let problems = match &hello {
                     None => vec![dedup_store::HomeProblem::NotMigrated],
@@ -89,9 +89,9 @@ pub async fn read_membership(config: &Config, stop: &CancellationToken) -> Resul
 
 /// Returns the deployment of the region's homes. `first` is the first home's identity, which is already fetched. A copy made by
 /// `dedup recover --as-copy` takes precedence, because the configuration for rehearsing a restore may still name production homes.
-async fn own_deployment(config: &Config, first: Option<&Hello>) -> Result<Option<DeploymentId>, ServeError> {
+async fn own_deployment(config: &Config, first: Option<&HomeDescription>) -> Result<Option<DeploymentId>, ServeError> {
     let targets = config.own_homes().skip(1).map(target).collect::<Result<Vec<_>, _>>()?;
-    let others = join_all(targets.iter().map(dedup_store::fetch_hello)).await;
+    let others = join_all(targets.iter().map(dedup_store::describe_home)).await;
     let hellos = first.into_iter().chain(others.iter().flatten().flatten());
     Ok(hellos.min_by_key(|hello| !hello.is_copy()).map(|hello| hello.deployment))
 }
@@ -108,7 +108,7 @@ async fn is_outdated(config: &Config, home: &HomeConfig) -> Result<bool, ServeEr
 }
 
 /// Returns the connection settings for the region's Redis, which the store calls the hot tier.
-pub fn hot_settings(redis: &RedisConfig) -> HotSettings {
+pub fn redis_settings(redis: &RedisConfig) -> HotSettings {
     let kind = match &redis.sentinel {
         Some(primary) => HotKind::Sentinels { primary: primary.clone(), password: redis.sentinel_password.clone() },
         None if redis.cluster => HotKind::Cluster,
@@ -166,7 +166,7 @@ pub fn build(
     let hot = match &config.redis {
         None => None,
         Some(redis) => {
-            let settings = hot_settings(redis);
+            let settings = redis_settings(redis);
             Some(HotTier::start(&settings, secret.clone(), store_metrics.clone(), stop.clone()).map_err(|e| ServeError::Redis(e.into()))?)
         }
     };
@@ -185,7 +185,7 @@ pub fn build(
     };
     let store = Store::start(Arc::clone(&table), secret, settings, &store_metrics, stop);
     // Polls the sizes and counts that the gauges report.
-    let figures = Figures::start(store.homes(), hot.clone(), stop);
+    let figures = GaugePoller::start(store.homes(), hot.clone(), stop);
     let region = config.process.region.clone();
     watch_tiers(
         &meter,

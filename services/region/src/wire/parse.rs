@@ -97,7 +97,7 @@ impl Parser<'_> {
                 let hash = id.hash(secret);
                 RequestIdentity::Given(id, hash)
             }
-            None => RequestIdentity::Made(rand::random()),
+            None => RequestIdentity::Generated(rand::random()),
         };
         let fingerprint = fields.fingerprint.as_deref().map(|f| Fingerprint::parse(f, secret)).transpose();
         let fingerprint = fingerprint.map_err(|e| text_problem("/fingerprint", &e))?;

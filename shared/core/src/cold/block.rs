@@ -37,9 +37,9 @@ const COUNT_BYTES: usize = 2;
 
 /// The first 72 bits of a digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key72(pub [u8; 9]);
+pub struct ShortDigest(pub [u8; 9]);
 
-impl Key72 {
+impl ShortDigest {
     /// Truncates a digest.
     pub fn of(digest: &Digest) -> Self {
         Self(digest.as_bytes()[..9].try_into().expect("9 of 16 bytes"))
@@ -57,7 +57,7 @@ impl Key72 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlockEntry {
     /// Its short digest.
-    pub key: Key72,
+    pub key: ShortDigest,
     /// The index of its expiry and flags in the archive's list of classes.
     pub class: u16,
     /// Its fingerprint and inbox receipt, if it has them.
@@ -212,7 +212,7 @@ fn decode(data: &[u8]) -> Option<Vec<BlockEntry>> {
         key[..skip].copy_from_slice(shared);
         key[skip..].copy_from_slice(tail);
         let class = class.iter().fold(0_u16, |number, byte| number << 8 | u16::from(*byte));
-        BlockEntry { key: Key72(key), class, details: KeyDetails::default() }
+        BlockEntry { key: ShortDigest(key), class, details: KeyDetails::default() }
     };
     let mut entries: Vec<BlockEntry> = tails.chunks_exact(9 - skip).zip(classes.chunks_exact(width)).map(entry).collect();
     if *version == PLAIN {
@@ -243,7 +243,7 @@ mod tests {
     }
 
     fn numbered(count: u32, details: impl Fn(u32) -> KeyDetails) -> Vec<BlockEntry> {
-        let key = |n: u32| Key72::of(&Digest(Uuid::from_u128(9 << 88 | u128::from(n) << 56)));
+        let key = |n: u32| ShortDigest::of(&Digest(Uuid::from_u128(9 << 88 | u128::from(n) << 56)));
         (0..count).map(|n| BlockEntry { key: key(n), class: 1, details: details(n) }).collect()
     }
 
@@ -265,7 +265,7 @@ mod tests {
                 let receipt = ((bits >> 16) % one_in == 0).then_some(InboxReceipt(bits));
                 KeyDetails::of_record(if bits % one_in == 0 { (bits >> 32) as i32 } else { 0 }, receipt, !bits)
             };
-            let entry = |(key, class, bits)| BlockEntry { key: Key72(key), class: class % classes, details: details(bits) };
+            let entry = |(key, class, bits)| BlockEntry { key: ShortDigest(key), class: class % classes, details: details(bits) };
             let mut entries: Vec<BlockEntry> = keys.into_iter().map(entry).collect();
             entries.sort_by_key(|entry| entry.key);
             entries.dedup_by_key(|entry| entry.key);

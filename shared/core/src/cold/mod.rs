@@ -9,7 +9,7 @@ mod details;
 mod filter;
 mod filter_head;
 
-pub use block::{BLOCK_BYTES_MAX, BlockBuilder, BlockEntry, BlockError, BlockRow, Key72, block_sum, read_block};
+pub use block::{BLOCK_BYTES_MAX, BlockBuilder, BlockEntry, BlockError, BlockRow, ShortDigest, block_sum, read_block};
 pub use details::{InboxDetails, KeyDetails};
 pub use filter::{Filter, FilterLoad, FilterPart, filter_blocks, filter_fpr};
 pub use filter_head::{FILTER_BLOCK_BYTES, FILTER_HEAD_BYTES, FilterError, FilterHead};

@@ -141,8 +141,8 @@ mod tests {
     }
 
     fn missing(own: &HomeState, other: &HomeState) -> Option<(i64, i64)> {
-        let mut map = own.knowledge();
-        map.merge(&other.knowledge());
+        let mut map = own.merged_map();
+        map.merge(&other.merged_map());
         own.missing_period(&map, -1).map(|loss| (loss.from_ms, loss.until_ms))
     }
 
@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(missing(&original, &copy(11)), None);
         assert_eq!(missing(&original, &copy(13)), Some((200, 320)));
         assert_eq!(missing(&copy(13), &original), None);
-        assert_eq!(original.successor(&copy(11).knowledge()), Some("300"));
+        assert_eq!(original.successor(&copy(11).merged_map()), Some("300"));
     }
 
     #[test]

@@ -124,7 +124,7 @@ impl Suspension {
 
 impl HomeState {
     /// Returns all that this database knows about the deployment: its copy of the map, with its own prefixes, moves and runs added.
-    pub fn knowledge(&self) -> OwnershipMap {
+    pub fn merged_map(&self) -> OwnershipMap {
         let mut map = self.map.clone();
         map.add_runs(&self.name, &self.runs);
         self.moves.iter().filter(|recorded| recorded.is_switched()).for_each(|recorded| map.add_move(&recorded.details));

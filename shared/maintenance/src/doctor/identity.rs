@@ -1,13 +1,13 @@
 //! The checks of `dedup doctor` that an instance also makes when it connects to a home: identity, prefixes, secret, schema and durability.
 
 use dedup_core::Ownership;
-use dedup_store::postgres::{Durability, Hello, HomeProblem, check_home};
+use dedup_store::postgres::{Durability, HomeDescription, HomeProblem, check_home};
 use dedup_store::{CLIENT_VERSION, SCHEMA_VERSION};
 
 use super::{Finding, HomeProbe};
 
 /// Adds findings for each aspect of `hello`, the identity and settings that the home reports.
-pub fn check(probe: &HomeProbe<'_>, hello: &Hello, findings: &mut Vec<Finding>) {
+pub fn check(probe: &HomeProbe<'_>, hello: &HomeDescription, findings: &mut Vec<Finding>) {
     let mut problems = check_home(hello, probe.table, probe.home, probe.secret_id, Durability { allow_weak: false, ..probe.durability });
     if !problems.contains(&HomeProblem::OtherSecret) && probe.deployment.is_some_and(|first| first != hello.deployment) {
         problems.push(HomeProblem::OtherDeployment);

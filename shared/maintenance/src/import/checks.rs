@@ -4,20 +4,20 @@ use anyhow::{Context, bail, ensure};
 use dedup_core::{HomeState, HomeTable};
 
 use super::Event;
-use crate::Scopes;
+use crate::KeyHasher;
 use crate::format::{EndMarker, Header};
 use crate::reader::SourceHome;
 use crate::topics::TopicRouting;
 
 /// Fails if the target is suspended because its data is outdated. Only an export of the home with the same name can update it.
 pub fn check_in_service(target: &HomeState) -> anyhow::Result<()> {
-    target.suspension(&target.knowledge()).map_or(Ok(()), |why| bail!("{}. Nothing was imported", why.message(&target.name)))
+    target.suspension(&target.merged_map()).map_or(Ok(()), |why| bail!("{}. Nothing was imported", why.message(&target.name)))
 }
 
 /// Checks the target for a list of keys. The configuration alone routes them, so it must agree with the prefixes that the homes record.
 pub fn check_for_keys(target: &HomeState, table: &HomeTable) -> anyhow::Result<()> {
     check_in_service(target)?;
-    table.mismatches(&target.knowledge()).first().map_or(Ok(()), |mismatch| bail!("{mismatch}. Nothing was imported"))
+    table.mismatches(&target.merged_map()).first().map_or(Ok(()), |mismatch| bail!("{mismatch}. Nothing was imported"))
 }
 
 /// Checks that the target serves the export's prefixes with the same shards. For an export of the same home, it also updates `table` for
@@ -29,7 +29,7 @@ pub fn check_for_export(target: &HomeState, table: &HomeTable, exported: &Source
         let topics = TopicRouting::parse_all(exported.topics.get()).context("line 1 has invalid topics")?;
         return topics.iter().find_map(|topic| topic.describe_unserved_prefix(table)).map_or(Ok(()), |why| bail!("{why}. {advice}"));
     };
-    let (is_same_home, map) = (state.name == target.name, state.knowledge());
+    let (is_same_home, map) = (state.name == target.name, state.merged_map());
     if is_same_home {
         table.follow_moves(&map);
     }
@@ -59,8 +59,8 @@ pub fn check_for_export(target: &HomeState, table: &HomeTable, exported: &Source
 
 /// Fails if a topic is pinned to one region on only one side. A pinned topic stores `order-1` where another stores `eu:order-1`, so the
 /// imported keys would look new.
-fn check_pins(header: &Header, scopes: &Scopes) -> anyhow::Result<()> {
-    for topic in header.generations.keys().filter_map(|name| scopes.topic(name).ok()) {
+fn check_pins(header: &Header, key_hasher: &KeyHasher) -> anyhow::Result<()> {
+    for topic in header.generations.keys().filter_map(|name| key_hasher.topic(name).ok()) {
         let name = &topic.name;
         match (header.pinned.contains(name), topic.policies.pinned_region.is_some()) {
             (true, false) => {
@@ -88,10 +88,10 @@ pub fn check_digests(
     end: &EndMarker,
     warm: bool,
     secret_id: [u8; 8],
-    scopes: &Scopes,
+    key_hasher: &KeyHasher,
     report: &mut dyn FnMut(Event),
 ) -> anyhow::Result<()> {
-    check_pins(header, scopes)?;
+    check_pins(header, key_hasher)?;
     if end.digests + end.short_digests + end.entities == 0 && !is_restorable(header, secret_id) {
         return Ok(());
     }
@@ -107,7 +107,7 @@ pub fn check_digests(
         report(Event::Note("the file has short (18-digit) digests of archived records, which --into warm cannot import".into()));
     }
     for (topic, generation) in &header.generations {
-        match scopes.has_generation(topic, *generation, header.groups.get(topic)) {
+        match key_hasher.has_generation(topic, *generation, header.groups.get(topic)) {
             Some(true) => {}
             None => report(Event::Note(format!(
                 "topic {topic} does not exist here; its digests take effect once it is created with generation {generation}"

@@ -51,7 +51,7 @@ pub struct Skipped {
     /// Blank lines, headers and end markers.
     pub other: u64,
     /// Rows that are skipped because only a home with the exported home's name imports them, by table.
-    pub home_bound: BTreeMap<String, u64>,
+    pub needs_same_home: BTreeMap<String, u64>,
 }
 
 impl Skipped {
@@ -59,7 +59,7 @@ impl Skipped {
         self.foreign += more.foreign;
         self.expired += more.expired;
         self.other += more.other;
-        more.home_bound.into_iter().for_each(|(table, rows)| *self.home_bound.entry(table).or_default() += rows);
+        more.needs_same_home.into_iter().for_each(|(table, rows)| *self.needs_same_home.entry(table).or_default() += rows);
     }
 }
 

@@ -12,7 +12,7 @@ use super::restore::TableScope;
 use super::{Bytes, Chunk, Parser};
 use crate::format::{END, ENTITY, EndMarker, HEADER, Line, Outcome, RowKey, TABLE, TableLine, parse_digest, without_bom};
 use crate::reader::{RecordId, RecordRow};
-use crate::{KeyRecord, Scopes, Tier};
+use crate::{KeyHasher, KeyRecord, Tier};
 
 /// The latest time in a line. JSON parsers of any language read it exactly, and sums cannot overflow.
 const MS_MAX: i64 = 1 << 53;
@@ -55,7 +55,7 @@ pub struct RestoreSettings {
 
 /// Reads the lines of an export.
 pub struct ExportParser {
-    pub scopes: Scopes,
+    pub key_hasher: KeyHasher,
     /// The current time on the home's clock.
     home_ms: i64,
     /// `--into warm` was given: completed records become rows of `dedup.claims`.
@@ -91,7 +91,7 @@ impl Parser for ExportParser {
                     chunk.rows.push((table, row));
                     chunk.row_lines.push(self.number);
                 }
-                ParsedLine::HomeBound(table) => *chunk.skipped.home_bound.entry(table).or_default() += 1,
+                ParsedLine::HomeBound(table) => *chunk.skipped.needs_same_home.entry(table).or_default() += 1,
                 ParsedLine::Foreign => chunk.skipped.foreign += 1,
                 ParsedLine::Expired => chunk.skipped.expired += 1,
                 ParsedLine::Key(_) | ParsedLine::Other => chunk.skipped.other += 1,
@@ -119,8 +119,8 @@ impl Parser for ExportParser {
 }
 
 impl ExportParser {
-    pub fn new(end: &EndMarker, scopes: Scopes, home_ms: i64, warm: bool, restore: Option<RestoreSettings>) -> Self {
-        Self { scopes, home_ms, warm, restore, expected_lines: end.dedup_export_end.saturating_add(2), number: 0, end_line: None }
+    pub fn new(end: &EndMarker, key_hasher: KeyHasher, home_ms: i64, warm: bool, restore: Option<RestoreSettings>) -> Self {
+        Self { key_hasher, home_ms, warm, restore, expected_lines: end.dedup_export_end.saturating_add(2), number: 0, end_line: None }
     }
 
     /// Returns the next line and its length, or `None` at the end.
@@ -174,8 +174,8 @@ impl ExportParser {
             name: String,
         }
         let Entity { machine, entity } = serde_json::from_str(text).context("invalid entity")?;
-        let machine = self.scopes.topic(Topic::of_machine(&machine)?.as_str())?;
-        Ok(if self.scopes.owns(machine, &entity.name) { ParsedLine::Entity(machine.id, text.to_owned()) } else { ParsedLine::Foreign })
+        let machine = self.key_hasher.topic(Topic::of_machine(&machine)?.as_str())?;
+        Ok(if self.key_hasher.owns(machine, &entity.name) { ParsedLine::Entity(machine.id, text.to_owned()) } else { ParsedLine::Foreign })
     }
 
     fn table_row(&self, text: &str) -> anyhow::Result<ParsedLine> {
@@ -194,11 +194,11 @@ impl ExportParser {
             serde_json::from_str::<RecordRow>(row.get()).context("invalid claim record")?;
             ensure!(!key.as_ref().is_some_and(|key| key.contains('\0')), "invalid claim record: the key contains a NUL character");
         }
-        let topic = topic_name.and_then(|name| self.scopes.topic(&name).ok());
+        let topic = topic_name.and_then(|name| self.key_hasher.topic(&name).ok());
         // A home also holds the keys that it decided in place of other homes, so an import under the same name keeps foreign keys.
         Ok(match (scope, topic.zip(key)) {
             (TableScope::SameHome, _) if !restore.is_same_home => ParsedLine::HomeBound(table.to_owned()),
-            (_, Some((topic, key))) if !restore.is_same_home && !self.scopes.may_own_claim(topic, &key) => ParsedLine::Foreign,
+            (_, Some((topic, key))) if !restore.is_same_home && !self.key_hasher.may_own_claim(topic, &key) => ParsedLine::Foreign,
             _ => ParsedLine::Row { table: table.to_owned(), row: row.get().to_owned() },
         })
     }
@@ -206,7 +206,7 @@ impl ExportParser {
     fn record(&mut self, text: &str) -> anyhow::Result<ParsedLine> {
         let line: Line<'_> = serde_json::from_str(text).context("invalid export record")?;
         let (topic, digest) = match (&line.topic, &line.group, &line.key, &line.digest) {
-            (Some(topic), Some(group), Some(key), None) => match self.scopes.digest(topic, group, key)? {
+            (Some(topic), Some(group), Some(key), None) => match self.key_hasher.digest(topic, group, key)? {
                 Some((topic, digest)) => (Some(topic), digest),
                 None if self.restore.as_ref().is_some_and(|restore| restore.is_same_home) => {
                     bail!("the configuration gives this key of the exported home to another home; use the source's current [shards]")

@@ -24,7 +24,7 @@ pub use self::resume::Dependencies;
 use crate::format::{EndMarker, Header};
 use crate::reader::SourceHome;
 use crate::writer::{KeySource, KeyWriter, Restore, Rows, write_rows};
-use crate::{Error, Scopes, Session, Tier};
+use crate::{Error, KeyHasher, Session, Tier};
 
 /// The progress of an import.
 #[derive(Debug)]
@@ -91,10 +91,10 @@ impl Import<'_> {
     }
 
     /// Imports an export. If it has the home's full state and the same secret, that is a restore.
-    pub async fn export(mut self, scopes: Scopes) -> anyhow::Result<Summary> {
+    pub async fn export(mut self, key_hasher: KeyHasher) -> anyhow::Result<Summary> {
         let (header, end) = &self.input.header_and_end().with_context(|| self.input.name.clone())?;
         let source = header.source.as_ref().filter(|_| checks::is_restorable(header, self.home.connection.secret_id()));
-        let mut parser = self.validate_export(header, end, source, scopes).await?;
+        let mut parser = self.validate_export(header, end, source, key_hasher).await?;
         // Files from releases up to 0.3.0 have no `archived_until_ms`.
         let seen_until_ms = header.archived_until_ms.or((end.short_digests > 0).then_some(header.exported_at_ms));
         let mut key_source = KeySource { seen_until_ms, restore: None };
@@ -112,11 +112,11 @@ impl Import<'_> {
             for topic in &started.kept_topics {
                 self.note(format!("{topic} is defined differently here than in the export; keeping the existing definition"));
             }
-            parser.scopes.renew(started.topics)?;
+            parser.key_hasher.renew(started.topics)?;
             key_source.restore = Some(started.restore);
         }
-        let topics = header.generations.keys().filter_map(|topic| parser.scopes.topic(topic).ok());
-        let dependencies = Dependencies::of_export(topics, parser.scopes.table());
+        let topics = header.generations.keys().filter_map(|topic| parser.key_hasher.topic(topic).ok());
+        let dependencies = Dependencies::of_export(topics, parser.key_hasher.table());
         // In a full export, `--into cold` archives more lines than the default does, so neither may resume the other's import.
         let options = if header.source.is_some() { format!("{:?}", self.tier) } else { self.is_warm().to_string() };
         let mut summary = self.write(self.input.import_id(None, &options), &dependencies, parser, key_source).await?;
@@ -138,22 +138,22 @@ impl Import<'_> {
         header: &Header,
         end: &EndMarker,
         source: Option<&SourceHome>,
-        mut scopes: Scopes,
+        mut key_hasher: KeyHasher,
     ) -> anyhow::Result<ExportParser> {
         let (is_same_home, is_warm) = (header.home == self.home.name, self.is_warm());
         if let Some(source) = source {
             let state = self.home.home_state().await?;
-            checks::check_for_export(&state, scopes.table(), source)?;
+            checks::check_for_export(&state, key_hasher.table(), source)?;
             if !is_same_home {
                 checks::check_in_service(&state)?;
             }
-            scopes.renew(restore::begin(self.home, header, source, true).await.map_err(damage::in_header)?.topics)?;
+            key_hasher.renew(restore::begin(self.home, header, source, true).await.map_err(damage::in_header)?.topics)?;
         }
-        checks::check_digests(header, end, is_warm, self.home.connection.secret_id(), &scopes, self.report)?;
+        checks::check_digests(header, end, is_warm, self.home.connection.secret_id(), &key_hasher, self.report)?;
         let (tables, drop_horizon_ms) = (restore::importable_tables(self.home).await?, self.home.connection.times().await?.horizon_ms);
         let restore_settings =
             source.map(|_| RestoreSettings { tables, is_same_home, archives_done: self.tier == Some(Tier::Cold), drop_horizon_ms });
-        let parser = ExportParser::new(end, scopes, self.home.connection.times().await?.now_ms, is_warm, restore_settings);
+        let parser = ExportParser::new(end, key_hasher, self.home.connection.times().await?.now_ms, is_warm, restore_settings);
         if !(is_warm || source.is_some() || end.entities > 0) {
             return Ok(parser);
         }

@@ -92,7 +92,7 @@ pub async fn begin_replacement(home: &Session) -> Result<(), Error> {
 /// `dedup reshard`, if it has them. Returns why the home stays suspended, if it does.
 pub async fn end_replacement(home: &Session, source: &SourceHome, exported_ms: i64) -> Result<Option<String>, Error> {
     let (own, exported) = (home.home_state().await?, source.state.as_deref());
-    let map = exported.map(HomeState::knowledge).unwrap_or_default();
+    let map = exported.map(HomeState::merged_map).unwrap_or_default();
     // A position is a point in the home's history. An export without one counts as older than any known position of its epoch.
     let position = json!(exported.map_or(Position { epoch: source.epoch, ..Position::default() }, HomeState::exported_position));
     let mut moves: Vec<RecordedMove> = exported.iter().flat_map(|state| state.reflected_moves()).collect();

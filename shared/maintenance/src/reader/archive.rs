@@ -3,8 +3,8 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use dedup_core::{Digest, Key72};
-use dedup_store::janitor::archive::{ArchiveReader, ArchivedKey, Class};
+use dedup_core::{Digest, ShortDigest};
+use dedup_store::janitor::archive::{ArchiveReader, ArchivedKey, ExpiryClass};
 use tokio_postgres::{Portal, Row, Transaction};
 
 use super::{OriginalKey, Page, PageSink, ROWS, Record, RecordId, Snapshot};
@@ -15,7 +15,7 @@ impl Snapshot<'_> {
         let sql = "SELECT archive_id, from_ms, class_expires, class_flags FROM dedup.archives
                     WHERE state = 'live' ORDER BY archive_id /* dedup: export */";
         for row in &self.tx.query(sql, &[]).await? {
-            let (archive, classes) = (row.try_get(0)?, Class::zip(row.try_get(2)?, row.try_get(3)?));
+            let (archive, classes) = (row.try_get(0)?, ExpiryClass::zip(row.try_get(2)?, row.try_get(3)?));
             self.read_archive(ArchiveReader::new(archive, classes, self.forgotten(archive).await?), row.try_get(1)?, sink).await?;
         }
         Ok(())
@@ -24,7 +24,7 @@ impl Snapshot<'_> {
     /// Returns the archive's forgotten keys. Archives never change, so `dedup.tombstones` lists these keys, with the negated archive number
     /// in the column `place`. If the archive was built from a segment (level 0), that segment's tombstones apply too until the janitor has
     /// moved them.
-    async fn forgotten(&self, archive: i32) -> Result<HashSet<Key72>, Error> {
+    async fn forgotten(&self, archive: i32) -> Result<HashSet<ShortDigest>, Error> {
         let sql = "SELECT t.digest FROM dedup.archives a
                      JOIN dedup.tombstones t ON t.place IN (-a.archive_id, CASE a.level WHEN 0 THEN a.inputs[1] END)
                     WHERE a.archive_id = $1 /* dedup: export */";
@@ -68,20 +68,20 @@ impl Snapshot<'_> {
     }
 }
 
-fn short_digest(row: &Row, column: usize) -> Result<Key72, Error> {
-    Ok(Key72::of(&Digest(row.try_get(column)?)))
+fn short_digest(row: &Row, column: usize) -> Result<ShortDigest, Error> {
+    Ok(ShortDigest::of(&Digest(row.try_get(column)?)))
 }
 
 /// Reads the original keys in digest order. Those of archived records remain if their topic has `keep_key = "always"`.
 struct OriginalKeyCursor {
     /// `None` after the last row.
     portal: Option<Portal>,
-    rows: VecDeque<(Key72, Option<OriginalKey>)>,
+    rows: VecDeque<(ShortDigest, Option<OriginalKey>)>,
 }
 
 impl OriginalKeyCursor {
     /// Keys must be taken in digest order.
-    async fn take(&mut self, tx: &Transaction<'_>, key: Key72) -> Result<Option<OriginalKey>, Error> {
+    async fn take(&mut self, tx: &Transaction<'_>, key: ShortDigest) -> Result<Option<OriginalKey>, Error> {
         loop {
             match (self.rows.front(), &self.portal) {
                 (Some((next, _)), _) if *next < key => drop(self.rows.pop_front()),

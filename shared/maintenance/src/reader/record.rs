@@ -1,7 +1,7 @@
 //! Reads the records of a segment, a partition of `dedup.claims`. To export another column, add it to [`RecordRow`], its `COLUMNS` and its
 //! `decode`.
 
-use dedup_core::{Digest, Key72, KeyDetails, Outcome, State, decode_time};
+use dedup_core::{Digest, KeyDetails, Outcome, ShortDigest, State, decode_time};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
@@ -54,14 +54,14 @@ impl RecordRow {
 pub enum RecordId {
     Digest(Digest),
     /// An archive keeps only the first 72 bits.
-    Short(Key72),
+    Short(ShortDigest),
 }
 
 impl RecordId {
     pub fn matches(self, digest: &Digest) -> bool {
         match self {
             Self::Digest(own) => own == *digest,
-            Self::Short(key) => key == Key72::of(digest),
+            Self::Short(key) => key == ShortDigest::of(digest),
         }
     }
 }

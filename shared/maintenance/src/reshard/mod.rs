@@ -238,7 +238,7 @@ impl Reshard {
     /// Runs the steps after the switch. Each home gets the new ownership map, the record of each prefix's homes. That activates each target
     /// that has the source's last position.
     async fn finish(&self) -> Result<(), Error> {
-        let mut map = self.source.home_state().await?.knowledge();
+        let mut map = self.source.home_state().await?.merged_map();
         let mut suspended = None;
         for home in self.targets.iter().chain([&self.source]) {
             let exchanged = home.exchange_map(&map, Report::Position).await?;

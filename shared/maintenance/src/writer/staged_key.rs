@@ -4,9 +4,9 @@
 //! A key takes 16 bytes: 72 bits of its digest (hash), 48 of expiry and 8 of flags. Its details (fingerprint and inbox receipt) follow, if
 //! the flags announce any.
 
-use dedup_core::{Digest, FOREVER_MS, Key72, KeyDetails};
-use dedup_store::janitor::SegmentError;
-use dedup_store::janitor::archive::{ArchivedKey, Class, Rounding};
+use dedup_core::{Digest, FOREVER_MS, KeyDetails, ShortDigest};
+use dedup_store::janitor::TaskError;
+use dedup_store::janitor::archive::{ArchivedKey, ExpiryClass, ExpiryRounding};
 use uuid::Uuid;
 
 use super::KeyRecord;
@@ -28,7 +28,7 @@ impl StagedKey {
     pub fn of(record: &KeyRecord) -> Self {
         let KeyDetails { fingerprint, inbox } = record.details;
         let expiry = u128::from(record.expires_ms.clamp(0, EXPIRY_MAX).unsigned_abs());
-        let flags = u128::from(Class::flags(record.failed, record.has_result).unsigned_abs())
+        let flags = u128::from(ExpiryClass::flags(record.failed, record.has_result).unsigned_abs())
             | u128::from(fingerprint.map_or(0, |_| HAS_FINGERPRINT) | inbox.map_or(0, |_| HAS_INBOX));
         let head = record.digest.0.as_u128() >> 56 << 56 | expiry << 8 | flags;
         Self { head: head.to_be_bytes(), details: boxed(record.details) }
@@ -52,8 +52,8 @@ impl StagedKey {
     }
 
     /// Appends the keys of a stored page to `keys`.
-    pub fn read_page(mut page: &[u8], keys: &mut Vec<Self>) -> Result<(), SegmentError> {
-        let truncated = || SegmentError::Verification("a page of staged keys is truncated".into());
+    pub fn read_page(mut page: &[u8], keys: &mut Vec<Self>) -> Result<(), TaskError> {
+        let truncated = || TaskError::Verification("a page of staged keys is truncated".into());
         while !page.is_empty() {
             let head: &[u8; HEAD_BYTES];
             (head, page) = page.split_first_chunk().ok_or_else(truncated)?;
@@ -66,15 +66,15 @@ impl StagedKey {
 
     /// Returns the key's class: its rounded expiry and its flags, which an archive stores once for all keys that share them. Returns `None`
     /// if the key had expired by `rounding.horizon_ms`.
-    pub fn class(&self, rounding: Rounding) -> Option<Class> {
+    pub fn class(&self, rounding: ExpiryRounding) -> Option<ExpiryClass> {
         let [.., a, b, c, d, e, f, flags] = self.head;
         let expires_ms = Some(i64::from_be_bytes([0, 0, a, b, c, d, e, f])).filter(|ms| *ms < EXPIRY_MAX).unwrap_or(FOREVER_MS);
-        (expires_ms > rounding.horizon_ms).then(|| Class::of_meta(rounding.apply(expires_ms), flags.into()))
+        (expires_ms > rounding.horizon_ms).then(|| ExpiryClass::of_meta(rounding.apply(expires_ms), flags.into()))
     }
 
     /// Converts the key for an archive. Returns `None` if it had expired by `rounding.horizon_ms`.
-    pub fn archived(self, rounding: Rounding) -> Option<ArchivedKey> {
-        let (key, class) = (Key72::of(&Digest(Uuid::from_bytes(self.head))), self.class(rounding)?);
+    pub fn archived(self, rounding: ExpiryRounding) -> Option<ArchivedKey> {
+        let (key, class) = (ShortDigest::of(&Digest(Uuid::from_bytes(self.head))), self.class(rounding)?);
         Some(ArchivedKey { key, class, details: self.details.map_or_else(KeyDetails::default, |details| *details) })
     }
 }
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn a_stored_key_keeps_its_expiry_flags_and_details() {
         let digest = Digest(Uuid::from_u128(0x0123_4567_89ab_cdef_fedc_ba98_7654_3210));
-        let rounding = Rounding { horizon_ms: 5_000, now_ms: 5_000, base_ms: 1 };
+        let rounding = ExpiryRounding { horizon_ms: 5_000, now_ms: 5_000, step_ms: 1 };
         let receipt = Some(InboxReceipt(-2));
         let cases = [
             (5_000, None, KeyDetails::default()),
@@ -107,7 +107,8 @@ mod tests {
         }
         assert_eq!(page.len(), 4 * 16 + 4 + 16 + 20);
         StagedKey::read_page(&page, &mut keys).expect("a whole page");
-        let archived = |expires_ms, details| ArchivedKey { key: Key72::of(&digest), class: Class { expires_ms, flags: 40 }, details };
+        let archived =
+            |expires_ms, details| ArchivedKey { key: ShortDigest::of(&digest), class: ExpiryClass { expires_ms, flags: 40 }, details };
         let expected = cases.map(|(_, rounded, details)| rounded.map(|expires_ms| archived(expires_ms, details)));
         assert_eq!(keys.into_iter().map(|key| key.archived(rounding)).collect::<Vec<_>>(), expected);
         assert!(StagedKey::read_page(&page[..page.len() - 1], &mut Vec::new()).is_err());

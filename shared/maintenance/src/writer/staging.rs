@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use dedup_store::janitor::SegmentError;
-use dedup_store::janitor::archive::{ArchivePlan, ArchivedKey, BuiltArchive, CLASSES_MAX, Class, Rounding, SortedKeys};
+use dedup_store::janitor::TaskError;
+use dedup_store::janitor::archive::{ArchivePlan, ArchivedKey, BuiltArchive, CLASSES_MAX, ExpiryClass, ExpiryRounding, SortedKeys};
 use futures_util::{StreamExt, pin_mut, stream};
 use tokio_postgres::binary_copy::BinaryCopyInWriter;
 use tokio_postgres::types::Type;
@@ -50,7 +50,7 @@ impl Staging {
     /// Creates the import's table, or continues after its last stored run.
     pub async fn open(home: &Session, import: i32, input_bytes: i64) -> Result<Self, Error> {
         let summary = match home.scalar::<Option<String>>("SELECT dedup.create_staging_v1($1) /* dedup: import */", &[&import]).await? {
-            Some(text) => serde_json::from_str(&text).map_err(|_| SegmentError::Verification("invalid import summary".into()))?,
+            Some(text) => serde_json::from_str(&text).map_err(|_| TaskError::Verification("invalid import summary".into()))?,
             None => {
                 StagedTotals { keys: 0, first_seen_ms: (i64::MAX, i64::MIN), earliest_expiry_ms: i64::MAX, used_until_ms: BTreeMap::new() }
             }
@@ -141,13 +141,13 @@ impl Staging {
 
     /// Returns the classes (distinct pairs of rounded expiry and flags) of the staged keys, and a rounding that is coarse enough to leave
     /// at most [`CLASSES_MAX`].
-    async fn classes(&self, tx: &Transaction<'_>, mut rounding: Rounding) -> Result<(Vec<Class>, Rounding), Error> {
+    async fn classes(&self, tx: &Transaction<'_>, mut rounding: ExpiryRounding) -> Result<(Vec<ExpiryClass>, ExpiryRounding), Error> {
         let portal = tx.bind(&format!("SELECT data FROM {} /* dedup: import classes */", self.table()), &[]).await?;
         let (mut classes, mut last, mut keys) = (HashSet::new(), None, Vec::new());
         loop {
             let pages = tx.query_portal(&portal, READ_PAGES as i32).await?;
             if pages.is_empty() {
-                let mut classes: Vec<Class> = classes.into_iter().collect();
+                let mut classes: Vec<ExpiryClass> = classes.into_iter().collect();
                 classes.sort_unstable();
                 return Ok((classes, rounding));
             }
@@ -158,7 +158,7 @@ impl Staging {
             }
             while classes.len() > CLASSES_MAX {
                 rounding = rounding.coarser();
-                classes = classes.into_iter().map(|class| Class { expires_ms: rounding.apply(class.expires_ms), ..class }).collect();
+                classes = classes.into_iter().map(|class| ExpiryClass { expires_ms: rounding.apply(class.expires_ms), ..class }).collect();
             }
         }
     }
@@ -168,13 +168,13 @@ impl Staging {
 struct SortedKeyReader<'a> {
     tx: &'a Transaction<'a>,
     portal: Portal,
-    rounding: Rounding,
+    rounding: ExpiryRounding,
     /// Keys that a later page may still precede.
     pending: Vec<StagedKey>,
 }
 
 impl<'a> SortedKeyReader<'a> {
-    async fn open(tx: &'a Transaction<'a>, staging: &Staging, rounding: Rounding) -> Result<SortedKeys<'a>, SegmentError> {
+    async fn open(tx: &'a Transaction<'a>, staging: &Staging, rounding: ExpiryRounding) -> Result<SortedKeys<'a>, TaskError> {
         // A sort in Postgres would copy the whole table to temporary files.
         tx.batch_execute("SET LOCAL enable_sort = off /* dedup: import */").await?;
         let portal = tx.bind(&format!("SELECT data FROM {} ORDER BY first /* dedup: import */", staging.table()), &[]).await?;
@@ -182,7 +182,7 @@ impl<'a> SortedKeyReader<'a> {
         Ok(stream::try_unfold(Self { tx, portal, rounding, pending: Vec::new() }, Self::next).boxed())
     }
 
-    async fn next(mut self) -> Result<Option<(Vec<ArchivedKey>, Self)>, SegmentError> {
+    async fn next(mut self) -> Result<Option<(Vec<ArchivedKey>, Self)>, TaskError> {
         loop {
             // Reading at least as much as is pending keeps the cost of sorting it again constant per key.
             let count = i32::try_from(READ_PAGES.max(self.pending.len() / PAGE_ENTRIES)).unwrap_or(i32::MAX);

@@ -61,7 +61,7 @@ pub enum RequestIdentity {
     /// Sent by the caller.
     Given(RequestId, RequestHash),
     /// A random number from the service. It is formatted and hashed only when needed.
-    Made(u128),
+    Generated(u128),
 }
 
 impl RequestIdentity {
@@ -69,7 +69,7 @@ impl RequestIdentity {
     pub fn hash(&self, secret: &Secret) -> RequestHash {
         match self {
             Self::Given(_, hash) => *hash,
-            Self::Made(number) => RequestId::from_random(*number).hash(secret),
+            Self::Generated(number) => RequestId::from_random(*number).hash(secret),
         }
     }
 
@@ -77,7 +77,7 @@ impl RequestIdentity {
     pub fn text(&self) -> RequestId {
         match self {
             Self::Given(id, _) => id.clone(),
-            Self::Made(number) => RequestId::from_random(*number),
+            Self::Generated(number) => RequestId::from_random(*number),
         }
     }
 }

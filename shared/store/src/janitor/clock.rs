@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::Mutex;
 
 use super::context::Context;
-use super::error::SegmentError;
+use super::error::TaskError;
 
 /// An empty segment (the partition for new keys) is replaced at this age, before the times stored relative to its start lose their
 /// millisecond precision.
@@ -110,7 +110,7 @@ impl History {
 
 impl ClockGuard {
     /// Reads the home's clock, and starts a hold if it has jumped.
-    pub async fn read(&self, context: &Context) -> Result<Reading, SegmentError> {
+    pub async fn read(&self, context: &Context) -> Result<Reading, TaskError> {
         // Held during the query, because readings that arrived out of order would look like a jump.
         let mut history = self.0.lock().await;
         let (home_ms, stored) = read_state(context).await?;
@@ -129,14 +129,14 @@ impl ClockGuard {
 }
 
 /// Returns the remaining time of the stored hold, if any.
-pub(super) async fn hold_left_ms(context: &Context) -> Result<Option<i64>, SegmentError> {
+pub(super) async fn hold_left_ms(context: &Context) -> Result<Option<i64>, TaskError> {
     let (home_ms, stored) = read_state(context).await?;
     let hold_ms = millis(context.settings.pause_after_clock_jump);
     Ok(stored.held_since(home_ms, hold_ms).map(|jumped_ms| hold_ms - (home_ms - jumped_ms)))
 }
 
 /// Returns the home's time and the stored state.
-async fn read_state(context: &Context) -> Result<(i64, ClockState), SegmentError> {
+async fn read_state(context: &Context) -> Result<(i64, ClockState), TaskError> {
     // Earlier versions stored no time. They cannot have run later than `EMPTY_SEGMENT_MS` after the open segment's start (`origin_ms`), or
     // they would have replaced it.
     let sql = "SELECT now_ms, coalesce(c.seen_ms, least(now_ms,

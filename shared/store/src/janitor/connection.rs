@@ -5,8 +5,8 @@
 use tokio_postgres::Client;
 use uuid::Uuid;
 
-use super::archive::{ArchiveBuilder, Rounding};
-use super::error::SegmentError;
+use super::archive::{ArchiveBuilder, ExpiryRounding};
+use super::error::TaskError;
 use super::filter::FilterParams;
 use super::layout::{self, Change};
 use super::settings::ArchiveSettings;
@@ -39,30 +39,30 @@ impl HomeConnection {
         region: &str,
         settings: ArchiveSettings,
         failpoint: Failpoint,
-    ) -> Result<Self, SegmentError> {
+    ) -> Result<Self, TaskError> {
         let client = connect_once(target).await?;
         let row = client.query_one("SELECT * FROM dedup.home_v1() /* dedup: janitor */", &[]).await?;
         let (found, found_region): (String, String) = (row.try_get("name")?, row.try_get("region")?);
         if found != name || found_region != region {
-            return Err(SegmentError::NotThisHome(format!(
+            return Err(TaskError::NotThisHome(format!(
                 "the database belongs to home {found:?} in region {found_region:?}, but the configuration expects {name:?} in {region:?}"
             )));
         }
         let schema: i32 = row.try_get("schema")?;
         if schema < SCHEMA_VERSION {
-            return Err(SegmentError::NotThisHome(format!(
+            return Err(TaskError::NotThisHome(format!(
                 "the database has schema version {schema}, but this binary requires {SCHEMA_VERSION}; run `dedup migrate`"
             )));
         }
         if !is_schema_compatible(schema, row.try_get("functions")?) {
-            return Err(SegmentError::NotThisHome(HomeProblem::OtherFunctions.to_string()));
+            return Err(TaskError::NotThisHome(HomeProblem::OtherFunctions.to_string()));
         }
         if row.try_get("in_recovery")? {
-            return Err(SegmentError::NotThisHome("the database is a standby; connect to the primary".into()));
+            return Err(TaskError::NotThisHome("the database is a standby; connect to the primary".into()));
         }
         client.batch_execute(SESSION).await?;
         let secret_id: Vec<u8> = row.try_get("secret_id")?;
-        let secret_id = secret_id.try_into().map_err(|_| SegmentError::NotThisHome("the home's secret ID is not 8 bytes long".into()))?;
+        let secret_id = secret_id.try_into().map_err(|_| TaskError::NotThisHome("the home's secret ID is not 8 bytes long".into()))?;
         Ok(Self { client, settings, failpoint, home_id: row.try_get("home_id")?, secret_id })
     }
 
@@ -72,22 +72,22 @@ impl HomeConnection {
     }
 
     /// Fails if the schema is incomplete. Rows may then be missing, and triggers may not record a change of segments or archives.
-    pub async fn verify_schema(&self) -> Result<(), SegmentError> {
-        call_verify_schema(&self.client).await?.map_or(Ok(()), |why| Err(SegmentError::Refused(why)))
+    pub async fn verify_schema(&self) -> Result<(), TaskError> {
+        call_verify_schema(&self.client).await?.map_or(Ok(()), |why| Err(TaskError::Refused(why)))
     }
 
     /// Returns the home's time, and the horizon up to which expired records may be dropped. Records that expired later must stay: they may
     /// conflict with a claim that another home accepted during an outage and has not yet copied here.
-    pub async fn times(&self) -> Result<Rounding, SegmentError> {
+    pub async fn times(&self) -> Result<ExpiryRounding, TaskError> {
         self.times_until(i64::MAX).await
     }
 
     /// Like [`HomeConnection::times`], but treats a clock beyond `latest_ms` as if it showed that time.
-    pub(super) async fn times_until(&self, latest_ms: i64) -> Result<Rounding, SegmentError> {
+    pub(super) async fn times_until(&self, latest_ms: i64) -> Result<ExpiryRounding, TaskError> {
         let sql = "SELECT now_ms, CASE WHEN $2 THEN least(dedup.reconciled_until_v1(), now_ms) ELSE now_ms END
                      FROM least(dedup.now_ms(), $1) now_ms /* dedup: janitor */";
         let row = self.client.query_one(sql, &[&latest_ms, &self.settings.has_other_homes]).await?;
-        Ok(Rounding { now_ms: row.try_get(0)?, horizon_ms: row.try_get(1)?, base_ms: self.settings.segment_ms })
+        Ok(ExpiryRounding { now_ms: row.try_get(0)?, horizon_ms: row.try_get(1)?, step_ms: self.settings.segment_ms })
     }
 
     pub(super) fn filter_params(&self) -> FilterParams {
@@ -100,7 +100,7 @@ impl HomeConnection {
     }
 
     /// Returns once lookups use a built archive. If the caller dies first, the home's janitor publishes it.
-    pub async fn publish(&self, archive: i32) -> Result<(), SegmentError> {
+    pub async fn publish(&self, archive: i32) -> Result<(), TaskError> {
         while layout::publish(self, archive).await? == Change::Blocked {
             tokio::time::sleep(self.settings.layout_pause).await;
         }

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use tokio_postgres::Client;
 use tokio_postgres::types::{FromSqlOwned, ToSql};
 
-use super::archive::Rounding;
+use super::archive::ExpiryRounding;
 use super::clock::TrustedTime;
 use super::connection::HomeConnection;
-use super::error::SegmentError;
+use super::error::TaskError;
 use super::layout::{self, Change};
 use super::settings::JanitorSettings;
 
@@ -38,7 +38,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub async fn new(home: HomeConnection, settings: JanitorSettings) -> Result<Self, SegmentError> {
+    pub async fn new(home: HomeConnection, settings: JanitorSettings) -> Result<Self, TaskError> {
         home.client.batch_execute(&format!("{LOCK_TIMEOUT}; {SESSION}")).await?;
         Ok(Self { home, settings, trusted: None, last_layout_attempt: None })
     }
@@ -53,17 +53,17 @@ impl Context {
     }
 
     /// Runs a query that returns one value.
-    pub async fn scalar<T: FromSqlOwned>(&self, sql: &str, params: Params<'_>) -> Result<T, SegmentError> {
+    pub async fn scalar<T: FromSqlOwned>(&self, sql: &str, params: Params<'_>) -> Result<T, TaskError> {
         Ok(self.client().query_one(sql, params).await?.try_get(0)?)
     }
 
     /// Runs a query that returns one column.
-    pub async fn column<T: FromSqlOwned>(&self, sql: &str, params: Params<'_>) -> Result<Vec<T>, SegmentError> {
+    pub async fn column<T: FromSqlOwned>(&self, sql: &str, params: Params<'_>) -> Result<Vec<T>, TaskError> {
         self.client().query(sql, params).await?.iter().map(|row| Ok(row.try_get(0)?)).collect()
     }
 
     /// Runs a statement that cannot be part of a transaction, and so cannot use `SET LOCAL`.
-    pub async fn execute_with_lock_timeout(&self, sql: &str, timeout: &str) -> Result<(), SegmentError> {
+    pub async fn execute_with_lock_timeout(&self, sql: &str, timeout: &str) -> Result<(), TaskError> {
         self.client().batch_execute(&format!("SET lock_timeout = '{timeout}'")).await?;
         let result = self.client().batch_execute(sql).await;
         self.client().batch_execute(LOCK_TIMEOUT).await?;
@@ -71,12 +71,12 @@ impl Context {
     }
 
     /// Returns the home's time, and the horizon up to which expired records may be dropped. A jump since the last clock check is ignored.
-    pub async fn times(&self) -> Result<Rounding, SegmentError> {
+    pub async fn times(&self) -> Result<ExpiryRounding, TaskError> {
         self.home.times_until(self.trusted.map_or(i64::MAX, TrustedTime::latest_ms)).await
     }
 
     /// Waits, and keeps the session alive meanwhile.
-    pub async fn sleep(&self, mut duration: Duration) -> Result<(), SegmentError> {
+    pub async fn sleep(&self, mut duration: Duration) -> Result<(), TaskError> {
         while duration > SILENCE_MAX {
             tokio::time::sleep(SILENCE_MAX).await;
             self.client().batch_execute("SELECT /* dedup: janitor is alive */").await?;
@@ -87,7 +87,7 @@ impl Context {
     }
 
     /// Spaces the attempts to change the layout, because requests may have to wait for each.
-    pub async fn wait_for_layout_turn(&self) -> Result<(), SegmentError> {
+    pub async fn wait_for_layout_turn(&self) -> Result<(), TaskError> {
         let Some(last) = self.last_layout_attempt else { return Ok(()) };
         self.sleep(self.home.settings.layout_pause.saturating_sub(last.elapsed())).await
     }
@@ -97,7 +97,7 @@ impl Context {
     }
 
     /// Attempts one change, and settles it so that the next step can usually follow at once. `step` names it for tests.
-    pub async fn change_layout(&mut self, step: &'static str, sql: &str, params: Params<'_>) -> Result<Change, SegmentError> {
+    pub async fn change_layout(&mut self, step: &'static str, sql: &str, params: Params<'_>) -> Result<Change, TaskError> {
         self.wait_for_layout_turn().await?;
         let change = layout::change(&self.home, sql, params).await?;
         self.count_layout_attempt();
@@ -109,7 +109,7 @@ impl Context {
     }
 
     /// Makes lookups use a built archive.
-    pub async fn publish(&mut self, archive: i32) -> Result<Change, SegmentError> {
+    pub async fn publish(&mut self, archive: i32) -> Result<Change, TaskError> {
         self.wait_for_layout_turn().await?;
         let change = layout::publish(&self.home, archive).await;
         self.count_layout_attempt();

@@ -8,7 +8,7 @@ use crate::postgres::{ConnectError, is_lock_timeout};
 
 /// Why maintenance failed. The open transaction is rolled back, so the work can be repeated.
 #[derive(Debug, thiserror::Error)]
-pub enum SegmentError {
+pub enum TaskError {
     /// There is no connection.
     #[error(transparent)]
     Connect(#[from] ConnectError),
@@ -37,7 +37,7 @@ pub enum SegmentError {
     Verification(String),
 }
 
-impl SegmentError {
+impl TaskError {
     /// Returns whether only another transaction was in the way.
     pub(super) fn is_lock_conflict(&self) -> bool {
         matches!(self, Self::Postgres(error) if is_lock_timeout(error) || error.code() == Some(&SqlState::T_R_DEADLOCK_DETECTED))

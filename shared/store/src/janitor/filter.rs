@@ -5,7 +5,7 @@ use sha2::{Digest as _, Sha256};
 use tokio_postgres::Transaction;
 use uuid::Uuid;
 
-use super::error::SegmentError;
+use super::error::TaskError;
 
 /// A filter is stored in chunks of this many 32-byte blocks (256 KiB). `functions/claims/filters.sql` relies on it.
 pub(super) const CHUNK_BLOCKS: u32 = 8_192;
@@ -32,7 +32,7 @@ impl FilterWriter {
         Self { id, blocks, chunks: 0, sum: Sha256::new() }
     }
 
-    pub async fn write_chunk(&mut self, tx: &Transaction<'_>, bytes: &[u8]) -> Result<(), SegmentError> {
+    pub async fn write_chunk(&mut self, tx: &Transaction<'_>, bytes: &[u8]) -> Result<(), TaskError> {
         self.sum.update(bytes);
         let sql = "SELECT dedup.store_filter_chunk_v1($1, $2, $3, $4) /* dedup: filter chunk */";
         tx.execute(sql, &[&self.id, &i64::from(self.blocks), &self.chunks, &bytes]).await?;
@@ -52,7 +52,7 @@ impl FilterWriter {
         filter_params: FilterParams,
         location: i32,
         keys: u64,
-    ) -> Result<FilterHead, SegmentError> {
+    ) -> Result<FilterHead, TaskError> {
         let FilterParams { home_id, secret_id, fpr } = filter_params;
         let (filter_id, blocks, fpr_ppb) = (self.id, self.blocks, (fpr * 1e9) as u32);
         let head = FilterHead { filter_id, home_id, secret_id, location, blocks, keys, fpr_ppb, body_sum: self.body_sum() };

@@ -9,7 +9,7 @@ use std::fmt;
 use tokio_postgres::types::ToSql;
 
 use super::connection::HomeConnection;
-use super::error::SegmentError;
+use super::error::TaskError;
 
 /// How long a step waits for the transactions that read the old layout. A longer transaction postpones the next step.
 pub(super) const READER_WAIT_MS: i32 = 1_000;
@@ -35,7 +35,7 @@ impl fmt::Display for Change {
 }
 
 /// Runs a statement that returns the status of a change.
-pub(super) async fn change(home: &HomeConnection, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Result<Change, SegmentError> {
+pub(super) async fn change(home: &HomeConnection, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Result<Change, TaskError> {
     Ok(match home.client.query_one(sql, params).await?.try_get(0)? {
         "begun" | "rotated" | "frozen" | "retired" | "published" | "dropped" => Change::Applied,
         "held" | "busy" => Change::Blocked,
@@ -44,7 +44,7 @@ pub(super) async fn change(home: &HomeConnection, sql: &str, params: &[&(dyn ToS
 }
 
 /// Makes lookups use a built archive.
-pub(super) async fn publish(home: &HomeConnection, archive: i32) -> Result<Change, SegmentError> {
+pub(super) async fn publish(home: &HomeConnection, archive: i32) -> Result<Change, TaskError> {
     let change = change(home, "SELECT dedup.publish_v1($1) /* dedup: publish */", &[&archive]).await?;
     (home.failpoint)("publish.done");
     settle(home).await?;
@@ -52,7 +52,7 @@ pub(super) async fn publish(home: &HomeConnection, archive: i32) -> Result<Chang
 }
 
 /// Waits briefly for the transactions that read an old layout. Returns whether all changes are settled.
-pub(super) async fn settle(home: &HomeConnection) -> Result<bool, SegmentError> {
+pub(super) async fn settle(home: &HomeConnection) -> Result<bool, TaskError> {
     let unsettled: i32 = home.client.query_one("SELECT dedup.settle_v1($1) /* dedup: settle */", &[&READER_WAIT_MS]).await?.try_get(0)?;
     (home.failpoint)("settle.done");
     Ok(unsettled == 0)

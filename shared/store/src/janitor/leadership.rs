@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use super::context::Context;
-use super::error::SegmentError;
+use super::error::TaskError;
 use crate::postgres::AdvisoryLock;
 
 /// A waiting janitor tries to take the lock at least this often.
@@ -22,7 +22,7 @@ struct BlockedStatement {
 }
 
 /// Returns once this session holds the lock.
-pub(super) async fn acquire(home: &str, context: &Context) -> Result<(), SegmentError> {
+pub(super) async fn acquire(home: &str, context: &Context) -> Result<(), TaskError> {
     let try_lock = format!("SELECT pg_try_advisory_lock({}) /* dedup: janitor's lead */", AdvisoryLock::JanitorLeader);
     let (mut blocked, mut since) = (None, Instant::now());
     while !context.scalar::<bool>(&try_lock, &[]).await? {
@@ -38,7 +38,7 @@ pub(super) async fn acquire(home: &str, context: &Context) -> Result<(), Segment
     Ok(())
 }
 
-async fn find_blocked_leader(context: &Context) -> Result<Option<BlockedStatement>, SegmentError> {
+async fn find_blocked_leader(context: &Context) -> Result<Option<BlockedStatement>, TaskError> {
     let sql = format!(
         "SELECT a.pid, a.query_start::text FROM pg_locks l JOIN pg_stat_activity a USING (pid)
           WHERE l.locktype = 'advisory' AND (l.classid, l.objid, l.objsubid) = ({}, 2) AND l.granted

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::clock::{self, ClockGuard};
 use super::context::Context;
-use super::error::SegmentError;
+use super::error::TaskError;
 use super::tasks::{Progress, Report, Runnable};
 use crate::postgres::call_failing_tasks;
 use crate::tools::chain::chain;
@@ -51,7 +51,7 @@ impl<'a> Schedule<'a> {
     }
 
     /// Runs until the session or the schema can no longer be used.
-    pub async fn run(mut self) -> Result<Infallible, SegmentError> {
+    pub async fn run(mut self) -> Result<Infallible, TaskError> {
         let failing = call_failing_tasks(self.context.client()).await?;
         for entry in &mut self.entries {
             entry.failures = failing.iter().any(|failure| failure.task == entry.task.name()).into();
@@ -65,7 +65,7 @@ impl<'a> Schedule<'a> {
     }
 
     /// Runs each task whose time has come. Returns the most urgent of their results.
-    async fn round(&mut self) -> Result<Progress, SegmentError> {
+    async fn round(&mut self) -> Result<Progress, TaskError> {
         self.context.home.verify_schema().await?;
         self.check_clock().await?;
         let activity: String = self.context.scalar("SELECT dedup.activity_v1() /* dedup: activity */", &[]).await?;
@@ -99,7 +99,7 @@ impl<'a> Schedule<'a> {
         idle.activity == activity && idle.skipped <= SKIPPED_ROUNDS_MAX && delays_ms.contains(&(time.home_ms - idle.at_ms))
     }
 
-    async fn run_task(&mut self, index: usize) -> Result<Progress, SegmentError> {
+    async fn run_task(&mut self, index: usize) -> Result<Progress, TaskError> {
         let (began, pause) = (Instant::now(), self.context.settings.pause);
         let Report { progress, messages, error } = self.entries[index].task.run(&mut self.context).await;
         let (task, failures) = (self.entries[index].task.name(), self.entries[index].failures);
@@ -129,9 +129,9 @@ impl<'a> Schedule<'a> {
     }
 
     /// Returns whether the status was stored. On a full disk it cannot be, and the tasks that free space must still run.
-    async fn store_status(&self, task: &str, error: Option<&str>) -> Result<bool, SegmentError> {
+    async fn store_status(&self, task: &str, error: Option<&str>) -> Result<bool, TaskError> {
         let stored = self.context.client().execute("SELECT dedup.report_task_v1($1, $2) /* dedup: task status */", &[&task, &error]).await;
-        match stored.map_err(SegmentError::from) {
+        match stored.map_err(TaskError::from) {
             Ok(_) => Ok(true),
             Err(error) if error.needs_reconnect() => Err(error),
             Err(error) => {
@@ -141,7 +141,7 @@ impl<'a> Schedule<'a> {
         }
     }
 
-    async fn check_clock(&mut self) -> Result<(), SegmentError> {
+    async fn check_clock(&mut self) -> Result<(), TaskError> {
         let clock::Reading { trusted, notice } = self.clock.read(&self.context).await?;
         self.context.trusted = trusted;
         if let Some(notice) = notice {

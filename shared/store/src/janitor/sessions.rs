@@ -11,7 +11,7 @@ use futures_util::future::try_join;
 use super::clock::{self, ClockGuard};
 use super::connection::{Failpoint, HomeConnection};
 use super::context::Context;
-use super::error::SegmentError;
+use super::error::TaskError;
 use super::schedule::Schedule;
 use super::settings::JanitorSettings;
 use super::{leadership, tasks};
@@ -38,7 +38,7 @@ impl Janitor {
     ///
     /// # Errors
     /// A connection has failed, or the home's schema is incomplete. The call can be repeated.
-    pub async fn run(&self) -> Result<Infallible, SegmentError> {
+    pub async fn run(&self) -> Result<Infallible, TaskError> {
         let leader = self.connect().await?;
         leadership::acquire(&self.home, &leader).await?;
         tracing::info!(home = %self.home, "became leader");
@@ -59,7 +59,7 @@ impl Janitor {
     ///
     /// # Errors
     /// The connection or a statement has failed.
-    pub async fn plan(&self) -> Result<Vec<String>, SegmentError> {
+    pub async fn plan(&self) -> Result<Vec<String>, TaskError> {
         let context = self.connect().await?;
         // Without one snapshot, work could move from a later task to an earlier one, and be seen in neither.
         context.client().batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY /* dedup: plan */").await?;
@@ -74,7 +74,7 @@ impl Janitor {
         Ok(plan)
     }
 
-    async fn connect(&self) -> Result<Context, SegmentError> {
+    async fn connect(&self) -> Result<Context, TaskError> {
         let home = HomeConnection::open(&self.target, &self.home, &self.region, self.settings.archive, self.failpoint).await?;
         Context::new(home, self.settings.clone()).await
     }

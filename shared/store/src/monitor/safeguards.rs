@@ -11,7 +11,7 @@ use tokio_postgres::Client;
 use super::Monitor;
 use crate::home::DownReason;
 use crate::ownership::{HomeLogin, Hosts, MapTracker, Report, exchange};
-use crate::postgres::{Hello, call_verify_schema};
+use crate::postgres::{HomeDescription, call_verify_schema};
 
 const SCHEMA_INTERVAL: Duration = Duration::from_secs(1);
 const HOSTS_INTERVAL: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ impl Monitor {
     }
 
     /// Compares a newly connected database with everything that is known about its home. Fails if it is suspended.
-    pub(super) async fn verify_history(&self, client: &Client, hello: &Hello) -> Result<(), DownReason> {
+    pub(super) async fn verify_history(&self, client: &Client, hello: &HomeDescription) -> Result<(), DownReason> {
         self.sync_position(hello.shards.first_home_id).await;
         if self.home.server.verified().is_none() {
             self.compare_hosts().await;
@@ -109,7 +109,7 @@ impl Monitor {
         tracing::warn!(home = %self.home.spec.name, why = conflict.what, advice = conflict.advice, "home has several primaries");
         let deployment = self.instance.deployment.get().map(ToString::to_string).unwrap_or_default();
         let own = || hosts.primaries.iter().filter(|primary| primary.stored.deployment == deployment);
-        own().for_each(|primary| self.ownership().merge(&primary.stored.state.knowledge()));
+        own().for_each(|primary| self.ownership().merge(&primary.stored.state.merged_map()));
         for primary in own() {
             // The next comparison tries again.
             let _ = self.bulk_call(exchange(&primary.client, &self.ownership().history_of(self.home.id), Report::Nothing)).await;

@@ -105,7 +105,7 @@ pub async fn exchange(client: &impl GenericClient, known: &OwnershipMap, report:
 async fn try_exchange(client: &impl GenericClient, known: &OwnershipMap, report: Report) -> Result<Exchanged, tokio_postgres::Error> {
     let stored = read_state(client).await?;
     let state = &stored.state;
-    let mut merged = state.knowledge();
+    let mut merged = state.merged_map();
     merged.merge(known);
     let suspended = state.suspension(&merged).map(|why| why.message(&state.name));
     // Set if `dedup reshard` has copied a whole prefix to this home and handed it over. The write below makes the home serve it.

@@ -106,8 +106,8 @@ impl Hosts {
         let (ahead, behind) = self.primaries.split_first().filter(|(_, behind)| !behind.is_empty())?;
         let list = |name: fn(&Primary) -> String| behind.iter().map(name).collect::<Vec<_>>().join(" and ");
         let lacks = |other: &Primary| {
-            let mut map = ahead.stored.state.knowledge();
-            map.merge(&other.stored.state.knowledge());
+            let mut map = ahead.stored.state.merged_map();
+            map.merge(&other.stored.state.merged_map());
             ahead.stored.state.missing_period(&map, ahead.stored.opened_with_ms)
         };
         let (count, addresses) = (self.primaries.len(), list(|primary| primary.address.clone()));

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::HomeLogin;
 use crate::cache::hot::{Connector, HotSettings, HotTier, read_position};
-use crate::postgres::fetch_hello;
+use crate::postgres::describe_home;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -52,7 +52,7 @@ pub async fn positions_in_redis(logins: &[HomeLogin], redis: Option<&HotSettings
     let Some(redis) = redis else { return OwnershipMap::default() };
     let read = async |login: &HomeLogin| {
         let connection = Connector::new(redis, READ_TIMEOUT).ok()?.connect().await.ok()?;
-        let hello = fetch_hello(login.owner.as_ref().unwrap_or(&login.service)).await.ok()??;
+        let hello = describe_home(login.owner.as_ref().unwrap_or(&login.service)).await.ok()??;
         read_position(&connection, &Secret::new(hello.secret.try_into().ok()?), hello.deployment, hello.shards.first_home_id).await.ok()
     };
     let mut map = OwnershipMap::default();

@@ -47,7 +47,7 @@ impl Survey {
                 Ok(None) => continue,
                 Ok(Some((_, stored))) if stored.state.name != login.name => format!("the database belongs to home {}", stored.state.name),
                 Ok(Some((client, stored))) if *deployment.get_or_insert_with(|| stored.deployment.clone()) == stored.deployment => {
-                    survey.map.merge(&stored.state.knowledge());
+                    survey.map.merge(&stored.state.merged_map());
                     survey.homes.insert(login.name.clone(), (client, stored));
                     continue;
                 }
@@ -97,7 +97,7 @@ impl Survey {
     /// Returns why a home is suspended, if it is.
     pub fn suspension(&self, home: &str) -> Option<Suspension> {
         let state = &self.stored(home)?.state;
-        let mut map = state.knowledge();
+        let mut map = state.merged_map();
         map.merge(&self.map);
         state.suspension(&map).filter(|_| state.completed_copy(&map).is_none())
     }
@@ -115,7 +115,7 @@ impl Survey {
     /// Returns the period whose keys a home may have lost, even if it has yet to record that, unless an operator has acknowledged it.
     pub fn loss(&self, home: &str) -> Option<Loss> {
         let stored = self.stored(home)?;
-        let mut map = stored.state.knowledge();
+        let mut map = stored.state.merged_map();
         map.merge(&self.map);
         let unrecorded = stored.unrecorded_loss(&map).map(|loss| Loss { until_ms: loss.until_ms.max(stored.state.now_ms), ..loss });
         stored.loss.into_iter().chain(unrecorded).reduce(Loss::union)

@@ -108,7 +108,7 @@ impl MapTracker {
     /// Reads the home's map at the start of the process, without checking yet whether the home is behind.
     pub async fn read_first(&self, home: HomeId, client: &Client) -> Result<(), tokio_postgres::Error> {
         if !self.flags(home).tried.is_cancelled() {
-            self.merge(&read_state(client).await?.state.knowledge());
+            self.merge(&read_state(client).await?.state.merged_map());
             self.first_read.get_or_init(Instant::now);
             self.mark_tried(home);
         }

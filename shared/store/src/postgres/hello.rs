@@ -17,7 +17,7 @@ pub const CLIENT_VERSION: i32 = 3;
 /// A home's identity and settings, which a program reads when it connects.
 #[derive(Debug, Clone)]
 #[expect(missing_docs, reason = "columns of dedup.hello_v1, named there")]
-pub struct Hello {
+pub struct HomeDescription {
     pub home_id: Uuid,
     pub name: String,
     pub region: String,
@@ -49,7 +49,7 @@ pub struct Hello {
     pub deployment: DeploymentId,
 }
 
-impl Hello {
+impl HomeDescription {
     /// Whether `dedup recover --as-copy` has separated the home from its original deployment.
     pub fn is_copy(&self) -> bool {
         self.deployment.0[..] != self.secret_id[..]
@@ -169,7 +169,7 @@ impl HomeProblem {
 }
 
 /// Reads the home's identity and settings. Returns `None` if there is no dedup schema that this role may use.
-pub async fn call_hello(client: &impl GenericClient) -> Result<Option<Hello>, tokio_postgres::Error> {
+pub async fn call_hello(client: &impl GenericClient) -> Result<Option<HomeDescription>, tokio_postgres::Error> {
     use tokio_postgres::error::SqlState;
     // Check that the function exists first, or each attempt would leave an error in the server's log.
     let has_hello = "SELECT EXISTS (SELECT 1 FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace WHERE n.nspname = 'dedup' AND p.proname = 'hello_v1') /* dedup: hello */";
@@ -195,14 +195,14 @@ pub async fn call_hello(client: &impl GenericClient) -> Result<Option<Hello>, to
     let [standbys, node, functions] = ["standbys", "node", "functions"].map(|column| row.try_get(column).unwrap_or_default());
     let deployment = DeploymentId(row.try_get::<_, &[u8]>("secret_id")?.try_into().unwrap_or_default());
     let secret_id = row.try_get::<_, &[u8]>("secret")?.try_into().map(|bytes| Secret::new(bytes).id().to_vec()).unwrap_or_default();
-    Ok(Some(from_row!(row, Hello {
+    Ok(Some(from_row!(row, HomeDescription {
         home_id, name, region, prefixes, secret, epoch, schema, min_client, home_ms, incarnation, in_recovery, fsync,
         full_page_writes, synchronous_commit, encoding; shards, standbys, node, functions, deployment, secret_id
     })))
 }
 
-/// Connects to a home and reads its [`Hello`]. Returns `None` if it has no dedup schema that this role may use.
-pub async fn fetch_hello(target: &PgTarget) -> Result<Option<Hello>, ConnectError> {
+/// Connects to a home and reads its [`HomeDescription`]. Returns `None` if it has no dedup schema that this role may use.
+pub async fn describe_home(target: &PgTarget) -> Result<Option<HomeDescription>, ConnectError> {
     let client = connect_once(target).await?;
     call_hello(&client).await.map_err(ConnectError::Connect)
 }
@@ -213,7 +213,13 @@ pub fn is_schema_compatible(schema: i32, functions: &str) -> bool {
 }
 
 /// Compares a home with its configuration, and returns all problems. `secret_id` identifies this process's secret, if it is known.
-pub fn check_home(hello: &Hello, table: &HomeTable, home: HomeId, secret_id: Option<[u8; 8]>, durability: Durability) -> Vec<HomeProblem> {
+pub fn check_home(
+    hello: &HomeDescription,
+    table: &HomeTable,
+    home: HomeId,
+    secret_id: Option<[u8; 8]>,
+    durability: Durability,
+) -> Vec<HomeProblem> {
     let HomeSpec { name, region, .. } = table.get(home);
     let mut problems = Vec::new();
     if hello.name != *name || hello.region != *region {

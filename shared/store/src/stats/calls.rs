@@ -9,7 +9,7 @@ use dedup_core::HomeId;
 use serde::de::DeserializeOwned;
 
 use super::figures::{COUNTED_MAX, call_gauges};
-use super::{DuplicateAges, HomeFigures, HomeStats, StatsHistory, StatsReport};
+use super::{DuplicateAges, HomeGauges, HomeStats, StatsHistory, StatsReport};
 use crate::home::Homes;
 use crate::home::link::Lane;
 use crate::postgres::calls::{Params, scalar};
@@ -60,7 +60,7 @@ impl Homes {
     }
 
     /// Reads the gauges of a home in any region: its size and its counts of open claims.
-    pub async fn figures(&self, home: HomeId, deadline: Instant) -> Result<HomeFigures, String> {
+    pub async fn figures(&self, home: HomeId, deadline: Instant) -> Result<HomeGauges, String> {
         self.call(home, deadline, async |client, identity| call_gauges(client, identity, COUNTED_MAX).await).await
     }
 

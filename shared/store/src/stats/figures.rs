@@ -14,11 +14,11 @@ pub const COUNTED_MAX: i32 = 10_000;
 
 /// The size of a home, and its open claims.
 #[derive(Debug, Clone, Default)]
-pub struct HomeFigures {
+pub struct HomeGauges {
     /// Bytes of the home's database.
     pub database_bytes: i64,
     /// The segments (partitions of stored keys), by state.
-    pub segments: Vec<SegmentFigures>,
+    pub segments: Vec<SegmentGauges>,
     /// How long the open segment has been open, ms.
     pub open_segment_ms: i64,
     /// How long an open transaction has been blocking a change of the layout (the set of segments and archives), or 0.
@@ -46,7 +46,7 @@ pub struct SqlVerdicts {
 
 /// The segments of one state.
 #[derive(Debug, Clone)]
-pub struct SegmentFigures {
+pub struct SegmentGauges {
     /// `prepared` (empty), `open`, `sealed` (gets no new keys), `frozen` (immutable) or `cold` (archived).
     pub state: String,
     /// How many.
@@ -73,7 +73,7 @@ pub struct ClaimCounts {
 }
 
 /// Counts up to `claims` open claims of each topic. Returns `None` if the wrong home has responded.
-pub async fn call_gauges(client: &Client, identity: &Identity, claims: i32) -> Result<Option<HomeFigures>, CallError> {
+pub async fn call_gauges(client: &Client, identity: &Identity, claims: i32) -> Result<Option<HomeGauges>, CallError> {
     let sql = "SELECT * FROM dedup.gauges_v3($1, $2, $3) /* dedup: gauges */";
     let gauges = async { client.query_one(&client.prepare_cached(sql).await?, &[&identity.home_id, &identity.secret_id, &claims]).await };
     let sql = "SELECT * FROM dedup.sql_verdicts_v1() /* dedup: gauges */";
@@ -83,15 +83,15 @@ pub async fn call_gauges(client: &Client, identity: &Identity, claims: i32) -> R
     if_ok(&row, |row| read_gauges(row, &verdicts, failing_tasks)).map_err(unreadable)
 }
 
-fn read_gauges(row: &Row, verdicts: &[Row], failing_tasks: Vec<TaskFailure>) -> Decoded<HomeFigures> {
+fn read_gauges(row: &Row, verdicts: &[Row], failing_tasks: Vec<TaskFailure>) -> Decoded<HomeGauges> {
     let (states, segments): (Vec<String>, Vec<i64>) = (array(row, "state")?, array(row, "segments")?);
     let (rows, bytes): (Vec<i64>, Vec<i64>) = (array(row, "seg_rows")?, array(row, "seg_bytes")?);
     let by_state = states.into_iter().zip(segments).zip(rows).zip(bytes);
     let number = |name: &str| row.try_get::<_, Option<i64>>(name).map(Option::unwrap_or_default);
     let read_verdicts = |row: &Row| Ok(from_row!(row, SqlVerdicts { topic, deleted, first, duplicate }));
-    Ok(HomeFigures {
+    Ok(HomeGauges {
         database_bytes: number("database_bytes")?,
-        segments: by_state.map(|(((state, segments), rows), bytes)| SegmentFigures { state, segments, rows, bytes }).collect(),
+        segments: by_state.map(|(((state, segments), rows), bytes)| SegmentGauges { state, segments, rows, bytes }).collect(),
         open_segment_ms: number("open_segment_ms")?,
         layout_wait_ms: number("layout_wait_ms")?,
         failing_tasks,

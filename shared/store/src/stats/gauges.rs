@@ -9,7 +9,7 @@ use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::figures::{COUNTED_MAX, HomeFigures, call_gauges};
+use super::figures::{COUNTED_MAX, HomeGauges, call_gauges};
 use crate::cache::hot::{HotFigures, HotTier};
 use crate::home::link::Lane;
 use crate::home::{Home, Homes};
@@ -26,19 +26,19 @@ const COUNT_PAUSE_FACTOR: u32 = 19;
 
 /// The latest readings. A home or Redis that has not responded has none.
 #[derive(Clone, Default)]
-pub struct Figures(Arc<Mutex<Readings>>);
+pub struct GaugePoller(Arc<Mutex<Readings>>);
 
 #[derive(Default)]
 struct Readings {
     /// By home, read without counting claims, so that a slow count hides no other gauge.
-    homes: BTreeMap<String, HomeFigures>,
+    homes: BTreeMap<String, HomeGauges>,
     /// By home, read with the claim counts.
-    claims: BTreeMap<String, HomeFigures>,
+    claims: BTreeMap<String, HomeGauges>,
     servers: BTreeMap<String, ServerStatus>,
     hot: Option<HotFigures>,
 }
 
-impl Figures {
+impl GaugePoller {
     /// Starts the background task.
     pub fn start(homes: &Homes, hot: Option<HotTier>, stop: &CancellationToken) -> Self {
         let this = Self::default();
@@ -51,12 +51,12 @@ impl Figures {
     }
 
     /// Returns the figures of the region's homes without their claims, each with its name.
-    pub fn homes(&self) -> Vec<(String, HomeFigures)> {
+    pub fn homes(&self) -> Vec<(String, HomeGauges)> {
         self.readings().homes.clone().into_iter().collect()
     }
 
     /// Returns the figures of the homes that have counted their claims.
-    pub fn claims(&self) -> Vec<(String, HomeFigures)> {
+    pub fn claims(&self) -> Vec<(String, HomeGauges)> {
         self.readings().claims.clone().into_iter().collect()
     }
 
@@ -126,7 +126,7 @@ impl Figures {
 }
 
 /// Counts up to `claims` open claims of each topic.
-async fn read_home(home: &Home, claims: i32) -> Option<HomeFigures> {
+async fn read_home(home: &Home, claims: i32) -> Option<HomeGauges> {
     let server = home.server.verified().filter(|_| home.rejection().is_none())?;
     let call = async |client: &_| call_gauges(client, &server.identity, claims).await;
     let figures = home.link.call(Lane::Auxiliary, home.link.timeout(TIMEOUT, 4), call).await;

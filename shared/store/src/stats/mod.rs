@@ -7,8 +7,8 @@ mod gauges;
 mod types;
 
 pub use counts::{AGE_BOUNDS_SECONDS, Counts, Statistic};
-pub use figures::{COUNTED_MAX, ClaimCounts, HomeFigures, SegmentFigures, SqlVerdicts};
-pub use gauges::Figures;
+pub use figures::{COUNTED_MAX, ClaimCounts, HomeGauges, SegmentGauges, SqlVerdicts};
+pub use gauges::GaugePoller;
 pub use types::{
     DuplicateAges, FailureStreak, HomeStats, InstanceHealth, InstanceReport, NewCounts, SeriesStats, Source, StatsHistory, StatsReport,
 };

@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 use dedup_core::timestamp::{self, TimestampError};
 use dedup_core::{FOREVER_MS, KeyDetails};
 use dedup_maintenance::import::{Bytes, Chunk, LINE_BYTES_MAX, Parser};
-use dedup_maintenance::{KeyRecord, Scopes, Tier};
+use dedup_maintenance::{KeyHasher, KeyRecord, Tier};
 
 use super::options::KeyArgs;
 use crate::reader::{RECORD_BYTES_MAX, Reader, RecordKind, quoted};
@@ -21,7 +21,7 @@ pub struct Keys {
     topic: String,
     args: KeyArgs,
     /// The topics, routes and secret that turn a key into its digest.
-    scopes: Scopes,
+    key_hasher: KeyHasher,
     window_ms: i64,
     /// The time on the home's clock when the import began.
     home_now_ms: i64,
@@ -68,12 +68,12 @@ impl Parser for Keys {
 }
 
 impl Keys {
-    pub fn new(topic: &str, args: KeyArgs, scopes: Scopes, home_now_ms: i64) -> anyhow::Result<Self> {
-        let stored = scopes.topic(topic).context("--topic")?;
+    pub fn new(topic: &str, args: KeyArgs, key_hasher: KeyHasher, home_now_ms: i64) -> anyhow::Result<Self> {
+        let stored = key_hasher.topic(topic).context("--topic")?;
         if let Some(region) = args.region.as_ref().filter(|_| stored.policies.pinned_region.is_some() && !args.format.verbatim) {
             bail!("the topic is pinned, so its keys need no prefix; omit --region, or pass --verbatim if consumers also send {region}:");
         }
-        Ok(Self { topic: topic.to_owned(), window_ms: stored.window_ms, args, scopes, home_now_ms })
+        Ok(Self { topic: topic.to_owned(), window_ms: stored.window_ms, args, key_hasher, home_now_ms })
     }
 
     /// Calls `visit` with each line or table row after the first `from` bytes, and with the position of its end, while it returns true.
@@ -82,7 +82,7 @@ impl Keys {
         &mut self,
         file: Bytes,
         from: u64,
-        mut visit: impl FnMut(&Scopes, Option<FileKey<'_>>, u64) -> bool,
+        mut visit: impl FnMut(&KeyHasher, Option<FileKey<'_>>, u64) -> bool,
     ) -> anyhow::Result<Vec<String>> {
         let mut args = self.args.clone();
         args.format.verbatim |= args.whole_lines;
@@ -98,7 +98,7 @@ impl Keys {
                 RecordKind::Header | RecordKind::Blank => None,
                 RecordKind::Bad(bad) => bail!("line {line}: {bad}"),
             };
-            if !visit(&self.scopes, key, position) {
+            if !visit(&self.key_hasher, key, position) {
                 break;
             }
         }
@@ -129,8 +129,8 @@ impl Keys {
         }
         let key = args.region.as_ref().map(|region| Cow::Owned(format!("{region}:{key}"))).unwrap_or(key);
         let group = if args.has_group_column() { &reader.entry.group } else { args.group.as_deref().unwrap_or("default") };
-        let digest = self.scopes.digest(&self.topic, group, &key).with_context(|| quoted(key.as_bytes()))?;
-        ensure!(self.scopes.groups(&self.topic) <= GROUPS_MAX, "there are more than {GROUPS_MAX} groups; check --group-column");
+        let digest = self.key_hasher.digest(&self.topic, group, &key).with_context(|| quoted(key.as_bytes()))?;
+        ensure!(self.key_hasher.groups(&self.topic) <= GROUPS_MAX, "there are more than {GROUPS_MAX} groups; check --group-column");
         let Some((topic, digest)) = digest else { return Ok(Some(FileKey { key, group, record: None })) };
         let first_seen_ms = self.first_seen(seen_ms)?;
         let expires_ms = if self.window_ms == FOREVER_MS { FOREVER_MS } else { first_seen_ms.saturating_add(self.window_ms) };

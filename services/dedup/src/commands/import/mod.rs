@@ -72,17 +72,17 @@ enum TargetTier {
 /// Imports the file, and prints a summary.
 pub async fn run(args: ImportArgs) -> anyhow::Result<ExitCode> {
     args.keys.validate(args.topic.is_some())?;
-    let (mut home, scopes) = own_home::open(&args.config, args.home.as_deref()).await?;
+    let (mut home, key_hasher) = own_home::open(&args.config, args.home.as_deref()).await?;
     let (file, expects_export, encoding) = (args.file.clone(), args.topic.is_none(), args.keys.format.encoding);
     let input = spawn_blocking(move || open(&file, expects_export, encoding)).await??;
     let tier = args.into.map(|into| if into == TargetTier::Warm { Tier::Warm } else { Tier::Cold });
     let mut report = Report::new(tier == Some(Tier::Warm), input.bytes);
     let import = Import { home: &mut home, input: &input, tier, report: &mut |event| report.event(event) };
     let summary = if let Some(topic) = &args.topic {
-        check_for_keys(&import.home.home_state().await?, scopes.table())?;
+        check_for_keys(&import.home.home_state().await?, key_hasher.table())?;
         let home_now_ms = import.home.connection.times().await?.now_ms;
-        let dependencies = Dependencies::of_keys(scopes.topic(topic).context("--topic")?, scopes.table());
-        let keys = Keys::new(topic, args.keys.clone(), scopes, home_now_ms)?;
+        let dependencies = Dependencies::of_keys(key_hasher.topic(topic).context("--topic")?, key_hasher.table());
+        let keys = Keys::new(topic, args.keys.clone(), key_hasher, home_now_ms)?;
         if !args.keys.format.selects_field() && !args.keys.whole_lines {
             reject_table(Box::new(input.read()?), &input.name).with_context(|| input.name.clone())?;
         }
@@ -91,7 +91,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<ExitCode> {
         }
         import.keys(keys, dependencies, (topic, args.keys.group.as_deref().unwrap_or("default")), &args.keys.resume_signature()).await?
     } else {
-        import.export(scopes).await?
+        import.export(key_hasher).await?
     };
     report.summary(&home.name, &summary)?;
     Ok(ExitCode::SUCCESS)

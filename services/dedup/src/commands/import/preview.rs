@@ -13,7 +13,7 @@ const SHOWN_KEYS: u64 = 10;
 pub fn print(mut keys: Keys, file: Bytes, topic: &str, home_now_ms: i64) -> anyhow::Result<()> {
     let (mut taken, mut foreign, mut expired) = (0, 0, 0);
     let mut shown = Vec::new();
-    let warnings = keys.for_each(file, 0, |scopes, key, _| {
+    let warnings = keys.for_each(file, 0, |key_hasher, key, _| {
         let Some(key) = key else { return true };
         let is_expired = key.record.is_some_and(|record| record.expires_ms <= home_now_ms);
         if taken + foreign + expired < SHOWN_KEYS {
@@ -25,7 +25,7 @@ pub fn print(mut keys: Keys, file: Bytes, topic: &str, home_now_ms: i64) -> anyh
                     format!("first seen {}  {end} {}", time(record.first_seen_ms), time(record.expires_ms))
                 },
             );
-            shown.push(format!("{:?}  group {:?}  {times}", scopes.stored_key(topic, &key.key), key.group));
+            shown.push(format!("{:?}  group {:?}  {times}", key_hasher.stored_key(topic, &key.key), key.group));
         }
         *(if key.record.is_none() {
             &mut foreign

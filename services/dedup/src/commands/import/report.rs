@@ -58,14 +58,14 @@ impl Report {
     /// still rejects requests.
     pub fn summary(&self, home: &str, summary: &Summary) -> anyhow::Result<()> {
         let Summary { keys: taken, new_keys: kept, removed, .. } = *summary;
-        let Skipped { foreign, expired, other, ref home_bound } = summary.skipped;
+        let Skipped { foreign, expired, other, ref needs_same_home } = summary.skipped;
         let took = self.began.elapsed().as_secs_f64();
         let rate = taken as f64 / took;
         let (read, new) = summary.entities;
         let entities = if read > 0 { format!("{read} entities ({new} imported), ") } else { String::new() };
         let (rows, restored) = summary.rows;
         let state = if removed.is_some() { format!("{rows} rows, ") } else { String::new() };
-        let foreign = foreign + home_bound.values().sum::<u64>();
+        let foreign = foreign + needs_same_home.values().sum::<u64>();
         let lines = format!(
             "{} lines read: {taken} keys, {entities}{state}{} skipped \
          ({foreign} for other homes, {expired} expired, {other} blank or metadata)",
@@ -90,8 +90,8 @@ impl Report {
         } else {
             format!("{home}: imported {kept} distinct keys ({taken} staged in this run) in {took:.1} s ({rate:.0} keys/s); {lines}")
         });
-        // `home_bound` counts, by table, the rows that were skipped because only a home of the same name may import them.
-        let left_out = |table: &str| home_bound.get(table).copied().unwrap_or_default();
+        // `needs_same_home` counts, by table, the rows that were skipped because only a home of the same name may import them.
+        let left_out = |table: &str| needs_same_home.get(table).copied().unwrap_or_default();
         if left_out("conflicts") > 0 {
             note(&format!("{} conflicts were not imported, because the source home has a different name", left_out("conflicts")));
         }

@@ -2,13 +2,13 @@
 
 use anyhow::{Context, bail};
 use dedup_runtime::Config;
-use dedup_store::{Hello, fetch_hello};
+use dedup_store::{HomeDescription, describe_home};
 
 use super::data_dir::{Manifest, NEW_DIRECTORY_WARNING, StoredRegion};
 use crate::commands::config;
 
 /// Fails unless the database is the one that the region has used before. `found` holds its ids, or `None` if it has no dedup schema.
-pub fn check(manifest: &Manifest, region: &StoredRegion, found: Option<&Hello>) -> anyhow::Result<()> {
+pub fn check(manifest: &Manifest, region: &StoredRegion, found: Option<&HomeDescription>) -> anyhow::Result<()> {
     let problem = match (found, &region.first_home_id) {
         (None, _) if manifest.initialized => "has no key store that this login can read, but this data directory has used one",
         (Some(hello), Some(id)) if id_of(hello) != *id => "has a different key store than this data directory has used",
@@ -22,7 +22,7 @@ pub fn check(manifest: &Manifest, region: &StoredRegion, found: Option<&Hello>) 
 pub async fn check_and_record(manifest: &mut Manifest, config: &Config) -> anyhow::Result<()> {
     for (index, home) in config.homes.iter().enumerate().take(manifest.regions.len()) {
         let found =
-            fetch_hello(&config::target(home)?).await.with_context(|| format!("cannot open the database of region {}", home.name))?;
+            describe_home(&config::target(home)?).await.with_context(|| format!("cannot open the database of region {}", home.name))?;
         check(manifest, &manifest.regions[index], found.as_ref())?;
         manifest.regions[index].first_home_id = found.as_ref().map(id_of);
     }
@@ -30,6 +30,6 @@ pub async fn check_and_record(manifest: &mut Manifest, config: &Config) -> anyho
 }
 
 /// Identifies a database by the id that it was created with. Its current id changes in a recovery, and its secret is not unique.
-fn id_of(hello: &Hello) -> String {
+fn id_of(hello: &HomeDescription) -> String {
     hello.shards.first_home_id.to_string()
 }

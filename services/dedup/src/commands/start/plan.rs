@@ -145,7 +145,8 @@ async fn warn_about_hot_tier(config: &Config) {
     let Some(redis) = &config.redis else {
         return note("Redis is not installed; running without the hot tier. Install redis-server or pass --redis URL to enable it.");
     };
-    if let Some(finding) = probe_redis(&dedup_region::hot_settings(redis)).await.iter().find(|finding| finding.severity == Severity::Fail) {
+    if let Some(finding) = probe_redis(&dedup_region::redis_settings(redis)).await.iter().find(|finding| finding.severity == Severity::Fail)
+    {
         note(&format!("cannot use {} ({}); running without the hot tier until it responds. Check --redis.", redis.url, finding.what));
     }
 }

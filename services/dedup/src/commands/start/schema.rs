@@ -5,7 +5,7 @@ use dedup_core::{KeyRouting, Secret};
 use dedup_maintenance::doctor::{home_rejection, home_secret};
 use dedup_runtime::Config;
 use dedup_runtime::config::HomeConfig;
-use dedup_store::{Access, MigrateError, chain, create_default_topic, fetch_hello, migrate, uses_separate_roles};
+use dedup_store::{Access, MigrateError, chain, create_default_topic, describe_home, migrate, uses_separate_roles};
 use futures_util::future::try_join_all;
 
 use super::data_dir::Manifest;
@@ -18,7 +18,7 @@ use dedup_runtime::output::note;
 pub async fn check_existing_database(config: &Config, login: &PostgresLogin, manifest: &Manifest) -> anyhow::Result<()> {
     let home = &config.homes[0];
     let target = config::target(home)?;
-    let stored = fetch_hello(&target).await.map_err(|error| {
+    let stored = describe_home(&target).await.map_err(|error| {
         anyhow!("--postgres ({}): {}; check the URL and the server (a remote server needs TLS)", home.postgres, chain(&error))
     })?;
     identity::check(manifest, &manifest.regions[0], stored.as_ref())?;

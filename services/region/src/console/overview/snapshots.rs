@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use dedup_core::{HomeId, HomeTable};
-use dedup_store::{HomeFigures, HomeHealth, HomeStats, Homes, ServerStatus, longer_in_tests, watched};
+use dedup_store::{HomeGauges, HomeHealth, HomeStats, Homes, ServerStatus, longer_in_tests, watched};
 use futures_util::future::{join_all, join3};
 use tokio::sync::Mutex;
 
@@ -43,7 +43,7 @@ pub struct Snapshot {
     /// Verdict counts, and the health that instances have reported.
     pub stats: HomeStats,
     /// The state of the home's claims and storage.
-    pub figures: HomeFigures,
+    pub figures: HomeGauges,
     pub server: ServerStatus,
     fresh_until: Instant,
 }

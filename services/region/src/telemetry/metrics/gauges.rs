@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use dedup_store::{Fallbacks, Figures, HomeFigures, Homes, HotTier, LocalTier, WalArchive, watched};
+use dedup_store::{Fallbacks, GaugePoller, HomeGauges, Homes, HotTier, LocalTier, WalArchive, watched};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrument, Meter};
 
@@ -22,7 +22,7 @@ pub struct GaugeSources {
     pub local: LocalTier,
     pub hot: Option<HotTier>,
     /// Sizes and counts that a background task reads from Redis and the region's homes.
-    pub figures: Figures,
+    pub figures: GaugePoller,
     /// `filters.bytes`, the memory limit for Bloom filters.
     pub filter_bytes_max: u64,
     /// `telemetry.topics_max`, the limit on topics with their own label.
@@ -44,13 +44,13 @@ impl GaugeSources {
         [self.region(), KeyValue::new("home_region", home.to_owned())]
     }
 
-    fn each_home(&self, mut callback: impl FnMut(&HomeFigures, [KeyValue; 2])) {
+    fn each_home(&self, mut callback: impl FnMut(&HomeGauges, [KeyValue; 2])) {
         for (name, figures) in self.figures.homes() {
             callback(&figures, self.of_home(&name));
         }
     }
 
-    fn each_segment_state(&self, observer: Observer<'_>, value: impl Fn(&dedup_store::SegmentFigures) -> i64) {
+    fn each_segment_state(&self, observer: Observer<'_>, value: impl Fn(&dedup_store::SegmentGauges) -> i64) {
         self.each_home(|figures, [region, home]| {
             for state in &figures.segments {
                 observer.observe(non_negative(value(state)), &[region.clone(), home.clone(), KeyValue::new("state", state.state.clone())]);

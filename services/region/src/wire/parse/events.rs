@@ -46,7 +46,7 @@ impl EventParser<'_> {
                 let hash = id.hash(self.store.secret());
                 RequestIdentity::Given(id, hash)
             }
-            None => RequestIdentity::Made(rand::random()),
+            None => RequestIdentity::Generated(rand::random()),
         };
         let owner = item.owner.as_deref();
         owner.map(|owner| self.owner(owner)).transpose()?;

@@ -26,7 +26,7 @@ fn home(name: &str, prefixes: &[&str], moves: &[(&str, &PrefixMove)]) -> HomeSta
 
 fn merged(states: &[&HomeState]) -> OwnershipMap {
     let mut map = OwnershipMap::default();
-    states.iter().for_each(|state| map.merge(&state.knowledge()));
+    states.iter().for_each(|state| map.merge(&state.merged_map()));
     map
 }
 

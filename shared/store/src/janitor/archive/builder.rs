@@ -5,13 +5,13 @@
 use dedup_core::FilterHead;
 use tokio_postgres::Transaction;
 
-use super::key::Class;
-use super::rounding::Rounding;
+use super::key::ExpiryClass;
+use super::rounding::ExpiryRounding;
 use super::source::{DistinctKeys, SortedKeys};
 use super::verify::verify;
 use super::writer::write;
 use crate::janitor::connection::Failpoint;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::filter::FilterParams;
 
 /// What must be known about an archive before its keys are read.
@@ -25,18 +25,18 @@ pub struct ArchivePlan {
     /// An upper bound on the number of keys, which sizes its Bloom filter.
     pub keys: u64,
     /// The combinations of expiry and flags that its keys have.
-    pub classes: Vec<Class>,
+    pub classes: Vec<ExpiryClass>,
     /// The earliest time at which a key was first seen.
     pub from_ms: i64,
     /// The latest such time.
     pub to_ms: i64,
     /// How expiry times are rounded. Every key must expire after `rounding.horizon_ms`.
-    pub rounding: Rounding,
+    pub rounding: ExpiryRounding,
 }
 
 impl ArchivePlan {
     /// Allocates an archive id, and returns a plan without keys.
-    pub async fn new(tx: &Transaction<'_>, inputs: Vec<i32>, rounding: Rounding) -> Result<Self, SegmentError> {
+    pub async fn new(tx: &Transaction<'_>, inputs: Vec<i32>, rounding: ExpiryRounding) -> Result<Self, TaskError> {
         let archive = tx.query_one("SELECT nextval('dedup.archive_counter')::int /* dedup: archive */", &[]).await?.try_get(0)?;
         Ok(Self { archive, level: 0, inputs, keys: 0, classes: Vec::new(), from_ms: i64::MAX, to_ms: i64::MIN, rounding })
     }
@@ -73,12 +73,12 @@ impl ArchiveBuilder {
     }
 
     /// Writes and verifies an archive. Each step calls `open_source`, which must return the same keys both times.
-    pub async fn build<'a, F: Future<Output = Result<SortedKeys<'a>, SegmentError>>>(
+    pub async fn build<'a, F: Future<Output = Result<SortedKeys<'a>, TaskError>>>(
         &self,
         tx: &Transaction<'_>,
         plan: &ArchivePlan,
         open_source: impl Fn() -> F,
-    ) -> Result<BuiltArchive, SegmentError> {
+    ) -> Result<BuiltArchive, TaskError> {
         let distinct = |source| DistinctKeys::new(source, plan.rounding.now_ms, self.is_paced);
         let built = write(tx, distinct(open_source().await?), plan, self.filter_params, self.failpoint).await?;
         verify(tx, distinct(open_source().await?), plan, &built).await?;

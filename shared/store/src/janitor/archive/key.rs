@@ -1,6 +1,6 @@
 //! What an archive, the compact long-term store of completed keys, holds for one key.
 
-use dedup_core::{Key72, KeyDetails};
+use dedup_core::{KeyDetails, ShortDigest};
 
 /// The limit on classes (combinations of expiry and flags) in an archive. A block refers to each by a 16-bit index.
 pub const CLASSES_MAX: usize = 65_536;
@@ -9,9 +9,9 @@ pub const CLASSES_MAX: usize = 65_536;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ArchivedKey {
     /// The first 72 bits of its digest (hash).
-    pub key: Key72,
+    pub key: ShortDigest,
     /// Its expiry and flags.
-    pub class: Class,
+    pub class: ExpiryClass,
     /// The fingerprint of its payload, and the receipt that identifies the consumer's inbox table, if it has them.
     pub details: KeyDetails,
 }
@@ -29,14 +29,14 @@ impl ArchivedKey {
 
 /// The expiry and flags that many keys of an archive share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Class {
+pub struct ExpiryClass {
     /// The end of the window, rounded up.
     pub expires_ms: i64,
     /// The bits for failed work (8) and a stored result (32), as in `meta`, the column with a record's state, flags and attempt number.
     pub flags: i32,
 }
 
-impl Class {
+impl ExpiryClass {
     const FAILED: i32 = 8;
     const HAS_RESULT: i32 = 32;
 
@@ -74,7 +74,7 @@ mod tests {
     fn a_plain_import_extends_a_live_key_without_hiding_its_fingerprint() {
         let record = |expires_ms, fingerprint| {
             let details = KeyDetails::of_record(fingerprint, None, 0);
-            ArchivedKey { key: Key72([0; 9]), class: Class { expires_ms, flags: 0 }, details }
+            ArchivedKey { key: ShortDigest([0; 9]), class: ExpiryClass { expires_ms, flags: 0 }, details }
         };
         for (earlier, later, fingerprint) in
             [(record(20, 1), record(30, 0), 1), (record(10, 1), record(30, 0), 0), (record(20, 1), record(30, 2), 2)]

@@ -10,8 +10,8 @@ mod verify;
 mod writer;
 
 pub use builder::{ArchiveBuilder, ArchivePlan, BuiltArchive};
-pub use key::{ArchivedKey, CLASSES_MAX, Class};
+pub use key::{ArchivedKey, CLASSES_MAX, ExpiryClass};
 pub use reader::ArchiveReader;
 pub(super) use reader::{merged_keys, read_blocks};
-pub use rounding::Rounding;
+pub use rounding::ExpiryRounding;
 pub use source::SortedKeys;

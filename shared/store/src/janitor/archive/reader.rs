@@ -4,14 +4,14 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use dedup_core::{BlockEntry, BlockError, BlockRow, Key72, read_block};
+use dedup_core::{BlockEntry, BlockError, BlockRow, ShortDigest, read_block};
 use futures_util::{StreamExt, stream};
 use tokio_postgres::{GenericClient, Transaction};
 use uuid::Uuid;
 
-use super::key::{ArchivedKey, Class};
+use super::key::{ArchivedKey, ExpiryClass};
 use super::source::SortedKeys;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 
 /// Blocks that are read at a time.
 const PAGE_BLOCKS: i64 = 16;
@@ -21,27 +21,27 @@ const PAGE_BLOCKS: i64 = 16;
 pub struct ArchiveReader {
     archive: i32,
     /// The combinations of expiry and flags, to which the blocks refer by index.
-    classes: Vec<Class>,
-    forgotten: HashSet<Key72>,
+    classes: Vec<ExpiryClass>,
+    forgotten: HashSet<ShortDigest>,
     /// Where the next block starts, or `None` at the end.
     next: Option<Uuid>,
 }
 
 impl ArchiveReader {
     /// Creates a reader that skips the `forgotten` keys.
-    pub fn new(archive: i32, classes: Vec<Class>, forgotten: HashSet<Key72>) -> Self {
+    pub fn new(archive: i32, classes: Vec<ExpiryClass>, forgotten: HashSet<ShortDigest>) -> Self {
         Self { archive, classes, forgotten, next: Some(Uuid::nil()) }
     }
 
     /// Returns the next keys that expire after `horizon_ms`, or none at the end.
-    pub async fn next(&mut self, client: &impl GenericClient, horizon_ms: i64) -> Result<Vec<ArchivedKey>, SegmentError> {
+    pub async fn next(&mut self, client: &impl GenericClient, horizon_ms: i64) -> Result<Vec<ArchivedKey>, TaskError> {
         let mut keys = Vec::new();
         while let Some(first) = self.next.filter(|_| keys.is_empty()) {
             let blocks;
             (blocks, self.next) = read_blocks(client, self.archive, first).await?;
             keys.reserve(blocks.iter().map(Vec::len).sum());
             for BlockEntry { key, class, details } in blocks.into_iter().flatten() {
-                let unknown_class = || SegmentError::Block { archive: self.archive, first, source: BlockError::Shape };
+                let unknown_class = || TaskError::Block { archive: self.archive, first, source: BlockError::Shape };
                 let class = *self.classes.get(usize::from(class)).ok_or_else(unknown_class)?;
                 if class.expires_ms > horizon_ms && !self.forgotten.contains(&key) {
                     keys.push(ArchivedKey { key, class, details });
@@ -77,11 +77,11 @@ pub(in crate::janitor) async fn read_blocks(
     client: &impl GenericClient,
     archive: i32,
     first: Uuid,
-) -> Result<(Vec<Vec<BlockEntry>>, Option<Uuid>), SegmentError> {
+) -> Result<(Vec<Vec<BlockEntry>>, Option<Uuid>), TaskError> {
     let sql = "SELECT first, until, data, sum FROM dedup.blocks WHERE archive_id = $1 AND first >= $2
                 ORDER BY first LIMIT $3 /* dedup: read blocks */";
     let (mut blocks, mut next) = (Vec::new(), Some(first));
-    let damaged = |first, source| SegmentError::Block { archive, first, source };
+    let damaged = |first, source| TaskError::Block { archive, first, source };
     for row in client.query(sql, &[&archive, &first, &PAGE_BLOCKS]).await? {
         let block = BlockRow { first: row.try_get(0)?, until: row.try_get(1)?, data: row.try_get(2)? };
         // Each block names the start of the next one, which reveals a missing block.

@@ -4,11 +4,11 @@ use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
 
 use super::key::ArchivedKey;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::pace::Pace;
 
 /// Pages of keys in digest order. A digest may occur several times.
-pub type SortedKeys<'a> = BoxStream<'a, Result<Vec<ArchivedKey>, SegmentError>>;
+pub type SortedKeys<'a> = BoxStream<'a, Result<Vec<ArchivedKey>, TaskError>>;
 
 /// Combines the keys of a source that have the same digest.
 pub(super) struct DistinctKeys<'a> {
@@ -33,7 +33,7 @@ impl<'a> DistinctKeys<'a> {
     }
 
     /// Returns the next keys, or none at the end.
-    pub async fn next(&mut self) -> Result<Vec<ArchivedKey>, SegmentError> {
+    pub async fn next(&mut self) -> Result<Vec<ArchivedKey>, TaskError> {
         while let Some(source) = &mut self.source {
             let Some(page) = source.try_next().await? else {
                 self.source = None;

@@ -2,7 +2,7 @@
 //!
 //! An archive stores the digests (hashes) of old completed keys in sorted blocks, with a Bloom filter of them.
 
-use dedup_core::{BlockEntry, FilterHead, FilterPart, Key72};
+use dedup_core::{BlockEntry, FilterHead, FilterPart, ShortDigest};
 use sha2::{Digest as _, Sha256};
 use tokio_postgres::Transaction;
 use uuid::Uuid;
@@ -11,7 +11,7 @@ use super::builder::{ArchivePlan, BuiltArchive};
 use super::key::ArchivedKey;
 use super::reader::read_blocks;
 use super::source::DistinctKeys;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 
 /// Fails unless the blocks hold exactly the keys of the source, and the Bloom filter holds them all.
 ///
@@ -21,8 +21,8 @@ pub(super) async fn verify(
     mut source: DistinctKeys<'_>,
     plan: &ArchivePlan,
     built: &BuiltArchive,
-) -> Result<(), SegmentError> {
-    let failed = |what: &str| SegmentError::Verification(format!("archive {}: {what}", built.archive));
+) -> Result<(), TaskError> {
+    let failed = |what: &str| TaskError::Verification(format!("archive {}: {what}", built.archive));
     let (mut expected, mut filter) = (Vec::new().into_iter(), StoredFilter::new(&built.filter));
     let (mut next, mut keys) = (Some(Uuid::nil()), 0);
     while let Some(first) = next {
@@ -71,7 +71,7 @@ impl<'a> StoredFilter<'a> {
         Self { head, chunk: None, chunks_read: 0, sum: Sha256::new() }
     }
 
-    async fn holds(&mut self, tx: &Transaction<'_>, key: Key72) -> Result<bool, SegmentError> {
+    async fn holds(&mut self, tx: &Transaction<'_>, key: ShortDigest) -> Result<bool, TaskError> {
         let digest = key.lowest();
         loop {
             match &self.chunk {
@@ -82,14 +82,14 @@ impl<'a> StoredFilter<'a> {
     }
 
     /// Reads the remaining chunks, and returns the checksum of all.
-    async fn body_sum(mut self, tx: &Transaction<'_>) -> Result<[u8; 32], SegmentError> {
+    async fn body_sum(mut self, tx: &Transaction<'_>) -> Result<[u8; 32], TaskError> {
         while self.chunk.as_ref().is_none_or(|chunk| chunk.end() < self.head.blocks) {
             self.read_chunk(tx).await?;
         }
         Ok(self.sum.finalize().into())
     }
 
-    async fn read_chunk(&mut self, tx: &Transaction<'_>) -> Result<(), SegmentError> {
+    async fn read_chunk(&mut self, tx: &Transaction<'_>) -> Result<(), TaskError> {
         let sql = "SELECT dedup.filter_chunk_v1($1, $2) /* dedup: verify filter */";
         let row = tx.query_one(sql, &[&self.head.filter_id, &self.chunks_read]).await?;
         let bytes: &[u8] = row.try_get(0)?;

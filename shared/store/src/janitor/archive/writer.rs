@@ -11,10 +11,10 @@ use tokio_postgres::Transaction;
 use uuid::Uuid;
 
 use super::builder::{ArchivePlan, BuiltArchive};
-use super::key::{ArchivedKey, Class};
+use super::key::{ArchivedKey, ExpiryClass};
 use super::source::DistinctKeys;
 use crate::janitor::connection::Failpoint;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::filter::{CHUNK_BLOCKS, FilterParams, FilterWriter};
 
 /// Blocks that are stored at a time, about 1 MB.
@@ -23,9 +23,9 @@ const PAGE_BLOCKS: usize = 128;
 /// Turns keys into blocks and filter chunks, without I/O.
 struct Packer {
     /// The index under which blocks store each class, a combination of expiry and flags.
-    class_numbers: HashMap<Class, u16>,
+    class_numbers: HashMap<ExpiryClass, u16>,
     /// Neighbours often share their class.
-    last_class: Option<(Class, u16)>,
+    last_class: Option<(ExpiryClass, u16)>,
     keys_by_class: Vec<i64>,
     block: BlockBuilder,
     full_blocks: Vec<BlockRow>,
@@ -48,17 +48,15 @@ impl Packer {
         }
     }
 
-    fn push(&mut self, ArchivedKey { key, class, details }: ArchivedKey) -> Result<(), SegmentError> {
+    fn push(&mut self, ArchivedKey { key, class, details }: ArchivedKey) -> Result<(), TaskError> {
         let number = match self.last_class {
             Some((last, number)) if last == class => number,
-            _ => {
-                *self.class_numbers.get(&class).ok_or_else(|| SegmentError::Verification(format!("unexpected expiry class: {class:?}")))?
-            }
+            _ => *self.class_numbers.get(&class).ok_or_else(|| TaskError::Verification(format!("unexpected expiry class: {class:?}")))?,
         };
         self.last_class = Some((class, number));
         self.keys_by_class[usize::from(number)] += 1;
         let full = self.block.push(BlockEntry { key, class: number, details });
-        self.full_blocks.extend(full.map_err(|error| SegmentError::Verification(error.to_string()))?);
+        self.full_blocks.extend(full.map_err(|error| TaskError::Verification(error.to_string()))?);
         let digest = key.lowest();
         while self.chunk.block_of(&digest) >= self.chunk.end() {
             self.start_next_chunk();
@@ -80,7 +78,7 @@ pub(super) async fn write(
     plan: &ArchivePlan,
     filter_params: FilterParams,
     failpoint: Failpoint,
-) -> Result<BuiltArchive, SegmentError> {
+) -> Result<BuiltArchive, TaskError> {
     let mut packer = Packer::new(plan, filter_blocks(plan.keys, filter_params.fpr));
     let (mut filter, mut blocks) = (FilterWriter::new(Uuid::new_v4(), packer.filter_blocks), 0);
     let mut keys = source.next().await?;
@@ -121,7 +119,7 @@ async fn start(mut future: Pin<&mut impl Future>) {
 }
 
 /// Returns the number of blocks. It avoids COPY, during which no idle timeout would end the session of a dead janitor.
-async fn insert_blocks(tx: &Transaction<'_>, archive: i32, blocks: Vec<BlockRow>) -> Result<i32, SegmentError> {
+async fn insert_blocks(tx: &Transaction<'_>, archive: i32, blocks: Vec<BlockRow>) -> Result<i32, TaskError> {
     let sum = |block: &BlockRow| block_sum(archive, &block.first, block.until.as_ref(), &block.data).to_vec();
     let (firsts, untils, sums, data): (Vec<_>, Vec<_>, Vec<_>, Vec<_>) =
         blocks.iter().map(|block| (block.first, block.until, sum(block), block.data.as_slice())).collect();
@@ -131,7 +129,7 @@ async fn insert_blocks(tx: &Transaction<'_>, archive: i32, blocks: Vec<BlockRow>
     Ok(i32::try_from(blocks.len()).unwrap_or(i32::MAX))
 }
 
-async fn insert_archive(tx: &Transaction<'_>, plan: &ArchivePlan, built: &BuiltArchive, keys_by_class: &[i64]) -> Result<(), SegmentError> {
+async fn insert_archive(tx: &Transaction<'_>, plan: &ArchivePlan, built: &BuiltArchive, keys_by_class: &[i64]) -> Result<(), TaskError> {
     let (expires, flags): (Vec<i64>, Vec<i32>) = plan.classes.iter().map(|class| (class.expires_ms, class.flags)).unzip();
     let last_expiry_ms = expires.iter().zip(keys_by_class).filter(|(_, keys)| **keys > 0).map(|(ms, _)| *ms).max().unwrap_or(0);
     let sql = "INSERT INTO dedup.archives (archive_id, state, level, inputs, keys, blocks, from_ms, to_ms, expires_ms, filter_id,

@@ -5,14 +5,14 @@
 
 use std::fmt;
 
-use dedup_core::{Digest, Fingerprint, InboxDetails, InboxReceipt, Key72, KeyDetails, decode_time};
+use dedup_core::{Digest, Fingerprint, InboxDetails, InboxReceipt, KeyDetails, ShortDigest, decode_time};
 use futures_util::{StreamExt, stream};
 use tokio_postgres::{Row, Transaction};
 
 use super::task::{Outcome, Progress, Task};
-use crate::janitor::archive::{ArchivePlan, ArchivedKey, BuiltArchive, CLASSES_MAX, Class, Rounding, SortedKeys};
+use crate::janitor::archive::{ArchivePlan, ArchivedKey, BuiltArchive, CLASSES_MAX, ExpiryClass, ExpiryRounding, SortedKeys};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::layout::Change;
 use crate::janitor::pace::Pace;
 
@@ -47,12 +47,12 @@ impl Task for Archive {
     type Work = FrozenSegment;
     type Outcome = Archived;
 
-    async fn find_work(&self, context: &Context) -> Result<Vec<FrozenSegment>, SegmentError> {
+    async fn find_work(&self, context: &Context) -> Result<Vec<FrozenSegment>, TaskError> {
         let rows = context.client().query(FIND_DUE, &[]).await?;
         rows.iter().map(|row| Ok(FrozenSegment { id: row.try_get(0)?, origin_ms: row.try_get(1)? })).collect()
     }
 
-    async fn perform(&mut self, context: &mut Context, segment: FrozenSegment) -> Result<Archived, SegmentError> {
+    async fn perform(&mut self, context: &mut Context, segment: FrozenSegment) -> Result<Archived, TaskError> {
         let built = segment.build_archive(context).await?;
         let change = match &built {
             Some(built) => context.publish(built.archive).await?,
@@ -63,7 +63,7 @@ impl Task for Archive {
 }
 
 impl FrozenSegment {
-    async fn build_archive(self, context: &mut Context) -> Result<Option<BuiltArchive>, SegmentError> {
+    async fn build_archive(self, context: &mut Context) -> Result<Option<BuiltArchive>, TaskError> {
         let (builder, failpoint) = (context.home.archive_builder().paced(), context.home.failpoint);
         let (rounding, mut pace) = (context.times().await?, Pace::new());
         let tx = context.home.client.transaction().await?;
@@ -77,7 +77,7 @@ impl FrozenSegment {
         Ok(Some(built))
     }
 
-    /// The clauses that select the records to archive, given [`Rounding::horizon_ms`] as `$1`.
+    /// The clauses that select the records to archive, given [`ExpiryRounding::horizon_ms`] as `$1`.
     fn live_rows(self) -> String {
         format!("FROM dedup.claims_s{} WHERE dedup.is_done(meta) AND {} > $1", self.id, self.time("expires"))
     }
@@ -88,7 +88,7 @@ impl FrozenSegment {
 
     /// Finds the records' classes (combinations of expiry and flags), or returns `None` if no record is left. Postgres rounds their expiry,
     /// because each key may have a window of its own.
-    async fn plan(self, tx: &Transaction<'_>, mut rounding: Rounding) -> Result<Option<ArchivePlan>, SegmentError> {
+    async fn plan(self, tx: &Transaction<'_>, mut rounding: ExpiryRounding) -> Result<Option<ArchivePlan>, TaskError> {
         let classes = loop {
             let (expires, first_seen, rows) = (rounding.sql(&self.time("expires")), self.time("first_seen"), self.live_rows());
             let sql = format!(
@@ -106,7 +106,7 @@ impl FrozenSegment {
         }
         let mut plan = ArchivePlan::new(tx, vec![self.id], rounding).await?;
         for row in &classes {
-            plan.classes.push(Class { expires_ms: row.try_get(0)?, flags: row.try_get(1)? });
+            plan.classes.push(ExpiryClass { expires_ms: row.try_get(0)?, flags: row.try_get(1)? });
             plan.keys += row.try_get::<_, i64>(2)?.unsigned_abs();
             plan.from_ms = plan.from_ms.min(row.try_get(3)?);
             plan.to_ms = plan.to_ms.max(row.try_get(4)?);
@@ -114,7 +114,7 @@ impl FrozenSegment {
         Ok(Some(plan))
     }
 
-    async fn sorted_keys<'a>(self, tx: &'a Transaction<'a>, rounding: Rounding) -> Result<SortedKeys<'a>, SegmentError> {
+    async fn sorted_keys<'a>(self, tx: &'a Transaction<'a>, rounding: ExpiryRounding) -> Result<SortedKeys<'a>, TaskError> {
         // Most of the time goes into sorting and sending values, and a null costs almost none.
         let sql = format!(
             "SELECT digest, expires, meta, nullif(fingerprint, 0),
@@ -131,15 +131,15 @@ impl FrozenSegment {
         Ok(pages.boxed())
     }
 
-    fn archived_key(self, row: &Row, rounding: Rounding) -> Result<ArchivedKey, tokio_postgres::Error> {
+    fn archived_key(self, row: &Row, rounding: ExpiryRounding) -> Result<ArchivedKey, tokio_postgres::Error> {
         let time = |column: usize| row.try_get(column).map(|stored| decode_time(self.origin_ms, stored));
         let inbox = match row.try_get::<_, Option<i64>>(4)? {
             Some(receipt) => Some(InboxDetails { receipt: InboxReceipt(receipt), first_seen_ms: time(5)? }),
             None => None,
         };
         Ok(ArchivedKey {
-            key: Key72::of(&Digest(row.try_get(0)?)),
-            class: Class::of_meta(rounding.apply(time(1)?), row.try_get(2)?),
+            key: ShortDigest::of(&Digest(row.try_get(0)?)),
+            class: ExpiryClass::of_meta(rounding.apply(time(1)?), row.try_get(2)?),
             details: KeyDetails { fingerprint: row.try_get::<_, Option<i32>>(3)?.and_then(Fingerprint::from_stored), inbox },
         })
     }

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::task::{Outcome, Task};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::filter::{CHUNK_BLOCKS, FilterParams, FilterWriter};
 use crate::janitor::pace::Pace;
 
@@ -28,21 +28,21 @@ impl Task for BuildFilters {
     type Work = Unfiltered;
     type Outcome = Filtered;
 
-    async fn find_work(&self, context: &Context) -> Result<Vec<Unfiltered>, SegmentError> {
+    async fn find_work(&self, context: &Context) -> Result<Vec<Unfiltered>, TaskError> {
         // `settled` means that older transactions, which could still insert into the segment, have ended.
         let sql = "SELECT segment_id FROM dedup.segments WHERE state = 'sealed' AND settled AND filter_id IS NULL
                     ORDER BY 1 /* dedup: unfiltered */";
         Ok(context.column(sql, &[]).await?.into_iter().map(|segment| Unfiltered { segment }).collect())
     }
 
-    async fn perform(&mut self, context: &mut Context, Unfiltered { segment }: Unfiltered) -> Result<Filtered, SegmentError> {
+    async fn perform(&mut self, context: &mut Context, Unfiltered { segment }: Unfiltered) -> Result<Filtered, TaskError> {
         let (filter_params, failpoint, mut pace) = (context.home.filter_params(), context.home.failpoint, Pace::new());
         let tx = context.home.client.transaction().await?;
         let head = store_filter(&tx, segment, filter_params, context.settings.filter_build_bytes).await?;
         let sql = "UPDATE dedup.segments SET filter_id = $2
                     WHERE segment_id = $1 AND state = 'sealed' AND settled AND filter_id IS NULL /* dedup: publish filter */";
         if tx.execute(sql, &[&segment, &head.filter_id]).await? != 1 {
-            return Err(SegmentError::Verification(format!("segment {segment} already has a filter or is no longer sealed")));
+            return Err(TaskError::Verification(format!("segment {segment} already has a filter or is no longer sealed")));
         }
         tx.execute("SELECT dedup.changed('segments') /* dedup: publish filter */", &[]).await?;
         failpoint("filter.built");
@@ -55,12 +55,7 @@ impl Task for BuildFilters {
 }
 
 /// Reads the segment once for each `memory_bytes` of its filter.
-async fn store_filter(
-    tx: &Transaction<'_>,
-    segment: i32,
-    filter_params: FilterParams,
-    memory_bytes: u64,
-) -> Result<FilterHead, SegmentError> {
+async fn store_filter(tx: &Transaction<'_>, segment: i32, filter_params: FilterParams, memory_bytes: u64) -> Result<FilterHead, TaskError> {
     let count = format!("SELECT count(*) FROM dedup.claims_s{segment} /* dedup: filter size */");
     let keys = tx.query_one(&count, &[]).await?.try_get::<_, i64>(0)?.unsigned_abs();
     let blocks = filter_blocks(keys, filter_params.fpr);

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 
 use super::task::{Progress, Report, Runnable};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::pace::Pace;
 
 /// After this time, a clean-up lets the other tasks run before it continues.
@@ -23,7 +23,7 @@ pub(super) trait Cleanup: Send + Sync + 'static {
     fn name(&self) -> &'static str;
 
     /// Processes one page in a short transaction.
-    fn next_page(&mut self, context: &mut Context) -> impl Future<Output = Result<Page, SegmentError>> + Send;
+    fn next_page(&mut self, context: &mut Context) -> impl Future<Output = Result<Page, TaskError>> + Send;
 
     /// Describes the rows of one run, if they deserve a line in the log.
     fn summary(&self, _rows: u64) -> Option<String> {
@@ -74,7 +74,7 @@ impl<C: Cleanup> Runnable for Budgeted<C> {
         true
     }
 
-    fn describe<'a>(&'a self, _: &'a Context) -> BoxFuture<'a, Result<Vec<String>, SegmentError>> {
+    fn describe<'a>(&'a self, _: &'a Context) -> BoxFuture<'a, Result<Vec<String>, TaskError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 

@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::task::{Outcome, Task};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::pace::Pace;
 
 /// 16 MB of blocks in one transaction.
@@ -32,13 +32,13 @@ impl Task for DropArchives {
     type Work = DeadArchive;
     type Outcome = Deleted;
 
-    async fn find_work(&self, context: &Context) -> Result<Vec<DeadArchive>, SegmentError> {
+    async fn find_work(&self, context: &Context) -> Result<Vec<DeadArchive>, TaskError> {
         // `settled` means that older transactions, which could still search the archive, have ended.
         let sql = "SELECT archive_id FROM dedup.archives WHERE state = 'dead' AND settled ORDER BY 1 /* dedup: dead archives */";
         Ok(context.column(sql, &[]).await?.into_iter().map(|archive| DeadArchive { archive }).collect())
     }
 
-    async fn perform(&mut self, context: &mut Context, DeadArchive { archive }: DeadArchive) -> Result<Deleted, SegmentError> {
+    async fn perform(&mut self, context: &mut Context, DeadArchive { archive }: DeadArchive) -> Result<Deleted, TaskError> {
         let mut pace = Pace::new();
         for delete_page in [DELETE_BLOCKS, DELETE_TOMBSTONES] {
             while context.client().execute(delete_page, &[&archive]).await? > 0 {

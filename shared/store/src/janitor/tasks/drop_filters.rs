@@ -2,7 +2,7 @@
 
 use super::cleanup::{Cleanup, Page};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 
 const DROP_ONE: &str = "
     WITH unused AS (
@@ -22,7 +22,7 @@ impl Cleanup for DropFilters {
         "drop_filters"
     }
 
-    async fn next_page(&mut self, context: &mut Context) -> Result<Page, SegmentError> {
+    async fn next_page(&mut self, context: &mut Context) -> Result<Page, TaskError> {
         Ok(Page::of(context.scalar(DROP_ONE, &[]).await?, 1))
     }
 }

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::task::{Outcome, Progress, Task};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 
 /// Results that move in one transaction.
 const PAGE_RESULTS: i32 = 500;
@@ -43,11 +43,11 @@ impl Task for DropSegments {
     type Work = UnusedSegment;
     type Outcome = Dropped;
 
-    async fn find_work(&self, context: &Context) -> Result<Vec<UnusedSegment>, SegmentError> {
+    async fn find_work(&self, context: &Context) -> Result<Vec<UnusedSegment>, TaskError> {
         Ok(context.column(FIND_DUE, &[]).await?.into_iter().map(|segment| UnusedSegment { segment }).collect())
     }
 
-    async fn perform(&mut self, context: &mut Context, UnusedSegment { segment }: UnusedSegment) -> Result<Dropped, SegmentError> {
+    async fn perform(&mut self, context: &mut Context, UnusedSegment { segment }: UnusedSegment) -> Result<Dropped, TaskError> {
         let has_dropped_claims = detach(context, "claims", segment).await?
             && delete_texts(context, segment).await?
             && drop_table(context, "claims", segment).await?;
@@ -65,7 +65,7 @@ impl Task for DropSegments {
 }
 
 /// Moves the results that outlive the segment to the open one.
-async fn carry_results(context: &Context, segment: i32) -> Result<(), SegmentError> {
+async fn carry_results(context: &Context, segment: i32) -> Result<(), TaskError> {
     loop {
         let moved: i32 =
             context.scalar("SELECT dedup.carry_results_v1($1, $2) /* dedup: carry results */", &[&segment, &PAGE_RESULTS]).await?;
@@ -77,7 +77,7 @@ async fn carry_results(context: &Context, segment: i32) -> Result<(), SegmentErr
 }
 
 /// Deletes the texts of expired records, and returns whether none was locked. An archived record keeps its text.
-async fn delete_texts(context: &Context, segment: i32) -> Result<bool, SegmentError> {
+async fn delete_texts(context: &Context, segment: i32) -> Result<bool, TaskError> {
     let sql = "SELECT last_digest, locked FROM dedup.sweep_segment_texts_v1($1, $2, $3) /* dedup: sweep texts */";
     let (mut next, mut locked) = (Some(Uuid::nil()), 0);
     while let Some(after) = next {
@@ -90,7 +90,7 @@ async fn delete_texts(context: &Context, segment: i32) -> Result<bool, SegmentEr
 }
 
 /// Returns whether the segment's partition of `parent` is detached now.
-async fn detach(context: &mut Context, parent: &str, segment: i32) -> Result<bool, SegmentError> {
+async fn detach(context: &mut Context, parent: &str, segment: i32) -> Result<bool, TaskError> {
     let (parent, partition) = (format!("dedup.{parent}"), format!("dedup.{parent}_s{segment}"));
     context.failpoint("detach.before");
     // A timeout or a crash leaves a detach pending, and Postgres allows only one per table.
@@ -109,7 +109,7 @@ async fn detach(context: &mut Context, parent: &str, segment: i32) -> Result<boo
     Ok(is_detached)
 }
 
-async fn drop_table(context: &mut Context, parent: &str, segment: i32) -> Result<bool, SegmentError> {
+async fn drop_table(context: &mut Context, parent: &str, segment: i32) -> Result<bool, TaskError> {
     let is_dropped = try_ddl(context, &format!("DROP TABLE IF EXISTS dedup.{parent}_s{segment}")).await?;
     if is_dropped {
         context.failpoint("drop.done");
@@ -118,7 +118,7 @@ async fn drop_table(context: &mut Context, parent: &str, segment: i32) -> Result
 }
 
 /// Returns whether the statement got its lock. It gives up soon, because other transactions queue behind it.
-async fn try_ddl(context: &mut Context, sql: &str) -> Result<bool, SegmentError> {
+async fn try_ddl(context: &mut Context, sql: &str) -> Result<bool, TaskError> {
     context.wait_for_layout_turn().await?;
     match context.execute_with_lock_timeout(sql, "200ms").await {
         Err(error) if error.is_lock_conflict() => {

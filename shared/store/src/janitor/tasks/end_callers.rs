@@ -7,7 +7,7 @@ use tokio_postgres::error::SqlState;
 
 use super::cleanup::{Cleanup, Page};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 
 pub(super) struct EndCallers;
 
@@ -16,7 +16,7 @@ impl Cleanup for EndCallers {
         "end_callers"
     }
 
-    async fn next_page(&mut self, context: &mut Context) -> Result<Page, SegmentError> {
+    async fn next_page(&mut self, context: &mut Context) -> Result<Page, TaskError> {
         if context.settings.max_caller_transaction_ms == 0 {
             return Ok(Page::default());
         }
@@ -24,7 +24,7 @@ impl Cleanup for EndCallers {
             .scalar::<i32>("SELECT dedup.end_callers_v1($1) /* dedup: end callers */", &[&context.settings.max_caller_transaction_ms])
             .await
         {
-            Err(SegmentError::Postgres(error)) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Err(SegmentError::Refused(
+            Err(TaskError::Postgres(error)) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Err(TaskError::Refused(
                 "failed to terminate a session that blocks layout changes; grant pg_signal_backend to the schema owner".into(),
             )),
             sessions => Ok(Page::last(sessions?.unsigned_abs().into())),

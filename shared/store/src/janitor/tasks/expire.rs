@@ -6,7 +6,7 @@ use std::fmt;
 
 use super::task::{Outcome, Task};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::layout::Change;
 
 pub(super) struct Expire;
@@ -27,7 +27,7 @@ impl Task for Expire {
     type Work = ExpiredArchive;
     type Outcome = Expired;
 
-    async fn find_work(&self, context: &Context) -> Result<Vec<ExpiredArchive>, SegmentError> {
+    async fn find_work(&self, context: &Context) -> Result<Vec<ExpiredArchive>, TaskError> {
         // Keys that expired after `horizon_ms` are still needed, to detect duplicates among the keys that other homes accepted in this
         // one's place and have yet to copy here.
         let times = context.times().await?;
@@ -36,7 +36,7 @@ impl Task for Expire {
         Ok(context.column(sql, &[&expired_by_ms]).await?.into_iter().map(|archive| ExpiredArchive { archive, expired_by_ms }).collect())
     }
 
-    async fn perform(&mut self, context: &mut Context, work: ExpiredArchive) -> Result<Expired, SegmentError> {
+    async fn perform(&mut self, context: &mut Context, work: ExpiredArchive) -> Result<Expired, TaskError> {
         let sql = "SELECT dedup.drop_archive_v1($1, $2) /* dedup: drop archive */";
         let change = context.change_layout("expire.done", sql, &[&work.archive, &work.expired_by_ms]).await?;
         Ok(Expired { archive: work.archive, change })

@@ -2,7 +2,7 @@
 
 use super::cleanup::{Cleanup, Page};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 
 /// Keys in one transaction. Requests for them wait until it ends.
 const PAGE_KEYS: i32 = 500;
@@ -14,7 +14,7 @@ impl Cleanup for ForgetJobs {
         "forget_jobs"
     }
 
-    async fn next_page(&mut self, context: &mut Context) -> Result<Page, SegmentError> {
+    async fn next_page(&mut self, context: &mut Context) -> Result<Page, TaskError> {
         let sql = "SELECT job::text, matched, ended FROM dedup.job_step_v1($1) /* dedup: job */";
         let row = context.client().query_one(sql, &[&PAGE_KEYS]).await?;
         context.failpoint("job.step");

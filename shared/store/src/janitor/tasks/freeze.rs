@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::task::{Outcome, Progress, Task};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::layout::Change;
 
 /// Records that move in one transaction.
@@ -40,12 +40,12 @@ impl Task for Freeze {
     type Work = Aged;
     type Outcome = Frozen;
 
-    async fn find_work(&self, context: &Context) -> Result<Vec<Aged>, SegmentError> {
+    async fn find_work(&self, context: &Context) -> Result<Vec<Aged>, TaskError> {
         let sealed_by_ms = context.times().await?.now_ms - context.settings.archive_after_ms;
         Ok(context.column(FIND_DUE, &[&sealed_by_ms]).await?.into_iter().map(|segment| Aged { segment }).collect())
     }
 
-    async fn perform(&mut self, context: &mut Context, Aged { segment }: Aged) -> Result<Frozen, SegmentError> {
+    async fn perform(&mut self, context: &mut Context, Aged { segment }: Aged) -> Result<Frozen, TaskError> {
         let (scan, mut carried) =
             (format!("SELECT digest FROM dedup.claims_s{segment} WHERE NOT dedup.is_done(meta) LIMIT $1 /* dedup: not done */"), 0);
         // This ends, because a sealed segment gets no new records.

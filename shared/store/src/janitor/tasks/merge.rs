@@ -6,14 +6,14 @@
 
 use std::fmt;
 
-use dedup_core::{Digest, Key72};
+use dedup_core::{Digest, ShortDigest};
 use tokio_postgres::Transaction;
 use uuid::Uuid;
 
 use super::task::{Outcome, Progress, Task};
-use crate::janitor::archive::{ArchivePlan, ArchiveReader, BuiltArchive, CLASSES_MAX, Class, merged_keys, read_blocks};
+use crate::janitor::archive::{ArchivePlan, ArchiveReader, BuiltArchive, CLASSES_MAX, ExpiryClass, merged_keys, read_blocks};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::layout::Change;
 
 /// Archives that become one.
@@ -63,7 +63,7 @@ impl Task for Merge {
     type Work = Work;
     type Outcome = Merged;
 
-    async fn find_work(&self, context: &Context) -> Result<Vec<Work>, SegmentError> {
+    async fn find_work(&self, context: &Context) -> Result<Vec<Work>, TaskError> {
         let mut work = Vec::new();
         for row in context.client().query("SELECT archive_id, first FROM dedup.damaged_archives /* dedup: merge due */", &[]).await? {
             work.push(Work::Recheck { archive: row.try_get(0)?, first: row.try_get(1)? });
@@ -73,7 +73,7 @@ impl Task for Merge {
         Ok(work)
     }
 
-    async fn perform(&mut self, context: &mut Context, work: Work) -> Result<Merged, SegmentError> {
+    async fn perform(&mut self, context: &mut Context, work: Work) -> Result<Merged, TaskError> {
         match work {
             Work::Recheck { archive, first } => recheck(context, archive, first).await,
             Work::Merge { inputs } => merge(context, inputs).await,
@@ -81,7 +81,7 @@ impl Task for Merge {
     }
 }
 
-async fn recheck(context: &Context, archive: i32, first: Uuid) -> Result<Merged, SegmentError> {
+async fn recheck(context: &Context, archive: i32, first: Uuid) -> Result<Merged, TaskError> {
     let is_live = "SELECT EXISTS (SELECT FROM dedup.archives WHERE archive_id = $1 AND state = 'live') /* dedup: merge */";
     if context.scalar(is_live, &[&archive]).await? {
         read_blocks(context.client(), archive, first).await?;
@@ -90,9 +90,9 @@ async fn recheck(context: &Context, archive: i32, first: Uuid) -> Result<Merged,
     Ok(Merged::Nothing)
 }
 
-async fn merge(context: &mut Context, inputs: Vec<i32>) -> Result<Merged, SegmentError> {
+async fn merge(context: &mut Context, inputs: Vec<i32>) -> Result<Merged, TaskError> {
     let built = build(context, &inputs).await;
-    if let Err(SegmentError::Block { archive, first, .. }) = &built {
+    if let Err(TaskError::Block { archive, first, .. }) = &built {
         let mark = "INSERT INTO dedup.damaged_archives VALUES ($1, $2) ON CONFLICT DO NOTHING /* dedup: merge */";
         context.client().execute(mark, &[archive, first]).await?;
     }
@@ -100,7 +100,7 @@ async fn merge(context: &mut Context, inputs: Vec<i32>) -> Result<Merged, Segmen
     Ok(Merged::Built { inputs, change: context.publish(built.archive).await?, built })
 }
 
-async fn build(context: &mut Context, inputs: &[i32]) -> Result<Option<BuiltArchive>, SegmentError> {
+async fn build(context: &mut Context, inputs: &[i32]) -> Result<Option<BuiltArchive>, TaskError> {
     let (builder, failpoint, times) = (context.home.archive_builder().paced(), context.home.failpoint, context.times().await?);
     let tx = context.home.client.transaction().await?;
     let mut plan = ArchivePlan::new(&tx, inputs.to_vec(), times).await?;
@@ -123,12 +123,12 @@ async fn build(context: &mut Context, inputs: &[i32]) -> Result<Option<BuiltArch
 }
 
 /// Adds each input to the plan, and returns its reader.
-async fn open_inputs(tx: &Transaction<'_>, plan: &mut ArchivePlan) -> Result<Vec<ArchiveReader>, SegmentError> {
+async fn open_inputs(tx: &Transaction<'_>, plan: &mut ArchivePlan) -> Result<Vec<ArchiveReader>, TaskError> {
     let sql = "SELECT archive_id, level, from_ms, to_ms, class_expires, class_flags, class_keys FROM dedup.archives
                 WHERE archive_id = ANY ($1) AND state = 'live' ORDER BY to_ms /* dedup: merge */";
     let mut readers = Vec::new();
     for row in tx.query(sql, &[&plan.inputs]).await? {
-        let (archive, classes): (i32, _) = (row.try_get(0)?, Class::zip(row.try_get(4)?, row.try_get(5)?));
+        let (archive, classes): (i32, _) = (row.try_get(0)?, ExpiryClass::zip(row.try_get(4)?, row.try_get(5)?));
         for (class, keys) in classes.iter().zip(row.try_get::<_, Vec<i64>>(6)?) {
             if class.expires_ms > plan.rounding.horizon_ms && keys > 0 {
                 plan.classes.push(*class);
@@ -141,7 +141,7 @@ async fn open_inputs(tx: &Transaction<'_>, plan: &mut ArchivePlan) -> Result<Vec
         // The mark tells `dedup.publish_v1` which tombstones the new archive does not need.
         let mark = "UPDATE dedup.tombstones SET seen_by = $2 WHERE place = -$1::int RETURNING digest /* dedup: merge */";
         let tombstones = tx.query(mark, &[&archive, &plan.archive]).await?;
-        let forgotten = tombstones.iter().map(|row| row.try_get(0).map(|digest| Key72::of(&Digest(digest))));
+        let forgotten = tombstones.iter().map(|row| row.try_get(0).map(|digest| ShortDigest::of(&Digest(digest))));
         readers.push(ArchiveReader::new(archive, classes, forgotten.collect::<Result<_, _>>()?));
     }
     plan.classes.sort_unstable();

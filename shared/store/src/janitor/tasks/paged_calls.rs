@@ -2,7 +2,7 @@
 
 use super::cleanup::{Cleanup, PAGE_ROWS, Page};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 
 /// A SQL function that takes a page size, and returns how many rows it has handled.
 pub(super) struct PagedCall {
@@ -57,7 +57,7 @@ impl Cleanup for PagedCall {
         self.name
     }
 
-    async fn next_page(&mut self, context: &mut Context) -> Result<Page, SegmentError> {
+    async fn next_page(&mut self, context: &mut Context) -> Result<Page, TaskError> {
         let sql = format!("SELECT dedup.{}($1) /* dedup: {} */", self.function, self.name.replace('_', " "));
         Ok(Page::of(context.scalar(&sql, &[&self.page_rows]).await?, self.page_rows))
     }

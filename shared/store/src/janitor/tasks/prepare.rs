@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::task::{Outcome, Task};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 
 pub(super) struct Prepare;
 
@@ -22,14 +22,14 @@ impl Task for Prepare {
     type Work = Missing;
     type Outcome = Prepared;
 
-    async fn find_work(&self, context: &Context) -> Result<Vec<Missing>, SegmentError> {
+    async fn find_work(&self, context: &Context) -> Result<Vec<Missing>, TaskError> {
         let ready: i64 =
             context.scalar("SELECT count(*) FROM dedup.segments WHERE state = 'prepared' /* dedup: segments ahead */", &[]).await?;
         let segments = context.settings.segments_ahead - ready;
         Ok(Vec::from_iter((segments > 0).then_some(Missing { segments })))
     }
 
-    async fn perform(&mut self, context: &mut Context, missing: Missing) -> Result<Prepared, SegmentError> {
+    async fn perform(&mut self, context: &mut Context, missing: Missing) -> Result<Prepared, TaskError> {
         let mut segments = Vec::new();
         for _ in 0..missing.segments {
             segments.push(context.scalar("SELECT dedup.prepare_segment_v1() /* dedup: prepare */", &[]).await?);

@@ -6,7 +6,7 @@ use std::fmt;
 
 use super::task::{Outcome, Progress, Task};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::layout::Change;
 
 pub(super) struct Publish;
@@ -25,12 +25,12 @@ impl Task for Publish {
     type Work = Unpublished;
     type Outcome = Published;
 
-    async fn find_work(&self, context: &Context) -> Result<Vec<Unpublished>, SegmentError> {
+    async fn find_work(&self, context: &Context) -> Result<Vec<Unpublished>, TaskError> {
         let sql = "SELECT archive_id FROM dedup.archives WHERE state = 'built' ORDER BY 1 /* dedup: built */";
         Ok(context.column(sql, &[]).await?.into_iter().map(|archive| Unpublished { archive }).collect())
     }
 
-    async fn perform(&mut self, context: &mut Context, Unpublished { archive }: Unpublished) -> Result<Published, SegmentError> {
+    async fn perform(&mut self, context: &mut Context, Unpublished { archive }: Unpublished) -> Result<Published, TaskError> {
         Ok(Published { archive, change: context.publish(archive).await? })
     }
 }

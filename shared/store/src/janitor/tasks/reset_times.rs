@@ -2,7 +2,7 @@
 
 use super::cleanup::{Cleanup, Page};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 
 pub(super) struct ResetTimes;
 
@@ -11,7 +11,7 @@ impl Cleanup for ResetTimes {
         "reset_times"
     }
 
-    async fn next_page(&mut self, context: &mut Context) -> Result<Page, SegmentError> {
+    async fn next_page(&mut self, context: &mut Context) -> Result<Page, TaskError> {
         let now_ms = context.trusted.map(|time| time.home_ms);
         let rows: i64 = context.scalar("SELECT dedup.reset_future_times_v1($1) /* dedup: future times */", &[&now_ms]).await?;
         Ok(Page::last(rows.unsigned_abs()))

@@ -9,7 +9,7 @@ use std::fmt;
 use super::task::{Outcome, Progress, Task};
 use crate::janitor::clock::EMPTY_SEGMENT_MS;
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::layout::{Change, READER_WAIT_MS};
 
 /// Rows in a page of 8 KiB.
@@ -37,7 +37,7 @@ impl Task for Rotate {
     type Work = Rotation;
     type Outcome = Rotated;
 
-    async fn find_work(&self, context: &Context) -> Result<Vec<Rotation>, SegmentError> {
+    async fn find_work(&self, context: &Context) -> Result<Vec<Rotation>, TaskError> {
         let row = context.client().query_one(READ_OPEN_SEGMENT, &[&context.times().await?.now_ms]).await?;
         if row.try_get("has_begun")? {
             return Ok(vec![Rotation::Finish]);
@@ -56,16 +56,14 @@ impl Task for Rotate {
         Ok(vec![Rotation::Begin { segment: row.try_get("segment_id")?, reason }])
     }
 
-    async fn perform(&mut self, context: &mut Context, rotation: Rotation) -> Result<Rotated, SegmentError> {
+    async fn perform(&mut self, context: &mut Context, rotation: Rotation) -> Result<Rotated, TaskError> {
         if let Rotation::Begin { segment, .. } = rotation {
             let sql = "SELECT dedup.rotate_begin_v1($1) /* dedup: rotate */";
             match context.change_layout("rotate.begun", sql, &[&READER_WAIT_MS]).await? {
                 Change::Applied => {}
                 Change::Blocked => return Ok(Rotated(rotation, Change::Blocked)),
                 Change::Rejected(_) => {
-                    return Err(SegmentError::Refused(format!(
-                        "cannot rotate segment {segment}: the next segment is missing or incomplete"
-                    )));
+                    return Err(TaskError::Refused(format!("cannot rotate segment {segment}: the next segment is missing or incomplete")));
                 }
             }
         }

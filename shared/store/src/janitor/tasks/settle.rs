@@ -7,7 +7,7 @@ use std::fmt;
 
 use super::task::{Outcome, Progress, Task};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::layout;
 
 pub(super) struct Settle;
@@ -26,14 +26,14 @@ impl Task for Settle {
     type Work = Unsettled;
     type Outcome = Readers;
 
-    async fn find_work(&self, context: &Context) -> Result<Vec<Unsettled>, SegmentError> {
+    async fn find_work(&self, context: &Context) -> Result<Vec<Unsettled>, TaskError> {
         let sql = "SELECT (SELECT count(*) FROM dedup.segments WHERE NOT settled)
                         + (SELECT count(*) FROM dedup.archives WHERE NOT settled) /* dedup: unsettled */";
         let changes = context.scalar(sql, &[]).await?;
         Ok(Vec::from_iter((changes > 0).then_some(Unsettled { changes })))
     }
 
-    async fn perform(&mut self, context: &mut Context, _: Unsettled) -> Result<Readers, SegmentError> {
+    async fn perform(&mut self, context: &mut Context, _: Unsettled) -> Result<Readers, TaskError> {
         Ok(if layout::settle(&context.home).await? { Readers::Ended } else { Readers::StillOpen })
     }
 }

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::cleanup::{Cleanup, Page};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::filter::{CHUNK_BLOCKS, FilterWriter};
 use crate::janitor::pace::Pace;
 
@@ -29,7 +29,7 @@ impl Cleanup for SplitFilters {
         "split_filters"
     }
 
-    async fn next_page(&mut self, context: &mut Context) -> Result<Page, SegmentError> {
+    async fn next_page(&mut self, context: &mut Context) -> Result<Page, TaskError> {
         let Some(row) = context.client().query_opt(FIND_UNSPLIT, &[&self.damaged]).await? else { return Ok(Page::default()) };
         let (id, location): (Uuid, i32) = (row.try_get(0)?, row.try_get(1)?);
         let head = FilterHead::parse(row.try_get(2)?).ok().filter(|head| (head.filter_id, head.location) == (id, location));
@@ -48,7 +48,7 @@ impl Cleanup for SplitFilters {
 }
 
 /// Returns whether the chunks were intact. Otherwise the caller must roll back.
-async fn rewrite_chunks(tx: &Transaction<'_>, head: &FilterHead) -> Result<bool, SegmentError> {
+async fn rewrite_chunks(tx: &Transaction<'_>, head: &FilterHead) -> Result<bool, TaskError> {
     let take = "DELETE FROM dedup.filter_chunks WHERE filter_id = $1 AND n = $2 AND page = 0 RETURNING data /* dedup: split filter */";
     let (mut writer, mut pace) = (FilterWriter::new(head.filter_id, head.blocks), Pace::new());
     for (chunk, first) in (0_i32..).zip((0..head.blocks).step_by(CHUNK_BLOCKS as usize)) {

@@ -2,7 +2,7 @@
 
 use super::cleanup::{Cleanup, Page};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 
 const DISCARD: &str = "
     WITH abandoned AS (DELETE FROM dedup.imports WHERE touched_ms < dedup.now_ms() - 604800000 RETURNING number)
@@ -15,7 +15,7 @@ impl Cleanup for SweepImports {
         "sweep_imports"
     }
 
-    async fn next_page(&mut self, context: &mut Context) -> Result<Page, SegmentError> {
+    async fn next_page(&mut self, context: &mut Context) -> Result<Page, TaskError> {
         let imports: i64 = context.scalar(DISCARD, &[]).await?;
         context.client().batch_execute("SELECT dedup.drop_unused_staging_v1() /* dedup: import */").await?;
         Ok(Page::last(imports.unsigned_abs()))

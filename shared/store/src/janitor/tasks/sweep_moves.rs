@@ -2,7 +2,7 @@
 
 use super::cleanup::{Cleanup, Page};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 
 pub(super) struct SweepMoves;
 
@@ -11,7 +11,7 @@ impl Cleanup for SweepMoves {
         "sweep_moves"
     }
 
-    async fn next_page(&mut self, context: &mut Context) -> Result<Page, SegmentError> {
+    async fn next_page(&mut self, context: &mut Context) -> Result<Page, TaskError> {
         let is_cancelled: bool = context.scalar("SELECT dedup.sweep_moves_v1() /* dedup: sweep moves */", &[]).await?;
         Ok(Page::last(is_cancelled.into()))
     }

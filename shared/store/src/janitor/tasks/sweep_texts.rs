@@ -5,7 +5,7 @@
 
 use super::cleanup::{Cleanup, Page};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 
 #[derive(Default)]
 pub(super) struct SweepTexts {
@@ -18,7 +18,7 @@ impl Cleanup for SweepTexts {
         "sweep_texts"
     }
 
-    async fn next_page(&mut self, context: &mut Context) -> Result<Page, SegmentError> {
+    async fn next_page(&mut self, context: &mut Context) -> Result<Page, TaskError> {
         let sql = "SELECT dedup.sweep_packed_texts_v1($1) /* dedup: sweep packed texts */";
         let last: Option<i64> = context.scalar(sql, &[&self.after]).await?;
         self.after = last.unwrap_or(0);

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use futures_util::future::BoxFuture;
 
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 use crate::janitor::layout::Change;
 
 /// A task that finds its work once, and then either does it or describes it for `dedup janitor --dry-run`.
@@ -20,10 +20,10 @@ pub(super) trait Task: Send + Sync + 'static {
     type Outcome: Outcome;
 
     /// Returns the work that is due, and changes nothing.
-    fn find_work(&self, context: &Context) -> impl Future<Output = Result<Vec<Self::Work>, SegmentError>> + Send;
+    fn find_work(&self, context: &Context) -> impl Future<Output = Result<Vec<Self::Work>, TaskError>> + Send;
 
     /// Does one unit of work. If it fails, the other units still run.
-    fn perform(&mut self, context: &mut Context, work: Self::Work) -> impl Future<Output = Result<Self::Outcome, SegmentError>> + Send;
+    fn perform(&mut self, context: &mut Context, work: Self::Work) -> impl Future<Output = Result<Self::Outcome, TaskError>> + Send;
 }
 
 /// The result of one unit of work.
@@ -61,11 +61,11 @@ pub(in crate::janitor) struct Report {
     pub progress: Progress,
     pub messages: Vec<String>,
     /// The first error.
-    pub error: Option<SegmentError>,
+    pub error: Option<TaskError>,
 }
 
 impl Report {
-    pub(super) fn add_error(&mut self, error: SegmentError) {
+    pub(super) fn add_error(&mut self, error: TaskError) {
         if error.is_lock_conflict() {
             self.progress = self.progress.max(Progress::Blocked);
         } else if error.needs_reconnect() || self.error.is_none() {
@@ -78,7 +78,7 @@ impl Report {
 pub(in crate::janitor) trait Runnable: Send + Sync {
     fn name(&self) -> &'static str;
     fn needs_trusted_clock(&self) -> bool;
-    fn describe<'a>(&'a self, context: &'a Context) -> BoxFuture<'a, Result<Vec<String>, SegmentError>>;
+    fn describe<'a>(&'a self, context: &'a Context) -> BoxFuture<'a, Result<Vec<String>, TaskError>>;
     fn run<'a>(&'a mut self, context: &'a mut Context) -> BoxFuture<'a, Report>;
 }
 
@@ -91,7 +91,7 @@ impl<T: Task> Runnable for T {
         T::NEEDS_TRUSTED_CLOCK
     }
 
-    fn describe<'a>(&'a self, context: &'a Context) -> BoxFuture<'a, Result<Vec<String>, SegmentError>> {
+    fn describe<'a>(&'a self, context: &'a Context) -> BoxFuture<'a, Result<Vec<String>, TaskError>> {
         Box::pin(async { Ok(self.find_work(context).await?.iter().map(ToString::to_string).collect()) })
     }
 

@@ -3,7 +3,7 @@
 
 use super::cleanup::{Cleanup, PAGE_ROWS, Page};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 
 pub(super) struct TrimLogs;
 
@@ -12,7 +12,7 @@ impl Cleanup for TrimLogs {
         "trim_logs"
     }
 
-    async fn next_page(&mut self, context: &mut Context) -> Result<Page, SegmentError> {
+    async fn next_page(&mut self, context: &mut Context) -> Result<Page, TaskError> {
         let rows = context
             .scalar(
                 "SELECT dedup.trim_logs_v1($1, $2, $3, $4) /* dedup: trim logs */",

@@ -5,7 +5,7 @@
 
 use super::cleanup::{Cleanup, Page};
 use crate::janitor::context::Context;
-use crate::janitor::error::SegmentError;
+use crate::janitor::error::TaskError;
 
 /// Rows from the current segment (the one for new keys) onwards stay, so that no id is used twice. A row also stays while tombstones (the
 /// marks of forgotten keys) refer to it in their column `place`, because they are found through it.
@@ -21,7 +21,7 @@ impl Cleanup for TrimSegments {
         "trim_segments"
     }
 
-    async fn next_page(&mut self, context: &mut Context) -> Result<Page, SegmentError> {
+    async fn next_page(&mut self, context: &mut Context) -> Result<Page, TaskError> {
         Ok(Page::last(context.client().execute(DELETE, &[]).await?))
     }
 }

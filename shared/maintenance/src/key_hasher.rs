@@ -17,7 +17,7 @@ fn prefix_of<'a>(topic: &'a HomeTopic, key: &'a str) -> &'a str {
 }
 
 /// The routes, topics and secret with which one home turns keys into digests.
-pub struct Scopes {
+pub struct KeyHasher {
     secret: Secret,
     table: HomeTable,
     id: HomeId,
@@ -27,19 +27,19 @@ pub struct Scopes {
     cache: BTreeMap<String, BTreeMap<String, DigestScope>>,
 }
 
-impl Scopes {
+impl KeyHasher {
     /// Reads the topics of `home`, whose id in `table` is `id`, and updates the table for prefixes that `dedup reshard` has moved.
     pub async fn read(home: &Session, secret: Secret, table: HomeTable, id: HomeId) -> anyhow::Result<Self> {
         ensure!(home.connection.secret_id() == secret.id(), "DEDUP_SECRET does not match the home's secret; correct it, or unset it");
         let (topics, state) = (HomeTopic::read_all(home.client()).await?, home.home_state().await?);
-        let map = state.knowledge();
+        let map = state.merged_map();
         // A home that is suspended as outdated can still be exported, or receive an export.
         if state.suspension(&map).is_none() {
             table.ownership(id, &state.ownership).with_context(|| format!("home {}", home.name))?;
         }
         table.follow_moves(&map);
-        let mut scopes = Self { secret, home: home.name.clone(), table, id, topics: BTreeMap::new(), cache: BTreeMap::new() };
-        scopes.renew(topics).map(|()| scopes)
+        let mut key_hasher = Self { secret, home: home.name.clone(), table, id, topics: BTreeMap::new(), cache: BTreeMap::new() };
+        key_hasher.renew(topics).map(|()| key_hasher)
     }
 
     /// Replaces the topics.
@@ -83,7 +83,7 @@ impl Scopes {
         self.table.prefixes_of(self.id).next().unwrap_or_default()
     }
 
-    /// Returns the number of groups that [`Scopes::digest`] has seen for a topic.
+    /// Returns the number of groups that [`KeyHasher::digest`] has seen for a topic.
     pub fn groups(&self, topic: &str) -> usize {
         self.cache.get(topic).map_or(0, BTreeMap::len)
     }
