@@ -292,6 +292,13 @@ fn any_setting_may_come_from_the_environment() {
     assert!(message.starts_with("DEDUP_HOMES__0__CONNECTIONS: 99 is out of range"), "{message}");
 }
 
+#[test]
+fn the_error_for_an_invalid_collector_url_omits_its_password() {
+    let invalid = env(&[("DEDUP_TELEMETRY__OTLP_ENDPOINT", "grpc://me:swordfish@collector:4317")]);
+    let message = Config::parse(SMALL, &invalid).expect_err("the scheme is wrong").to_string();
+    assert!(message.contains("must be an HTTP or HTTPS URL") && !message.contains("swordfish"), "{message}");
+}
+
 /// The displayed settings parse to an equivalent configuration, apart from the hidden secrets.
 #[test]
 fn the_effective_settings_round_trip() {

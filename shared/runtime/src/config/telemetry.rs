@@ -112,8 +112,9 @@ impl RawTelemetry {
         let interval_ms: u64 = check.number("telemetry.otlp_interval_ms", interval_ms, 15_000, 1_000..=600_000);
         let traces_per_second_max = check.number("telemetry.traces_per_second_max", self.traces_per_second_max, 50, 1..=10_000);
         let endpoint = self.otlp_endpoint.as_deref();
-        if let Some(endpoint) = endpoint.filter(|endpoint| !["http://", "https://"].iter().any(|scheme| endpoint.starts_with(scheme))) {
-            check.error("telemetry.otlp_endpoint", format!("{endpoint:?} must be an HTTP or HTTPS URL, such as http://127.0.0.1:4318"));
+        if endpoint.is_some_and(|endpoint| !["http://", "https://"].iter().any(|scheme| endpoint.starts_with(scheme))) {
+            // The value is not quoted, because it may contain a password.
+            check.error("telemetry.otlp_endpoint", "must be an HTTP or HTTPS URL, such as http://127.0.0.1:4318");
         }
         let metrics = otel.destination("metrics", endpoint, self.otlp_metrics);
         let traces = otel.destination("traces", endpoint, self.otlp_traces);
