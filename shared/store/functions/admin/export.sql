@@ -117,8 +117,10 @@ END $$;
 
 -- Opens a cursor over the export lines of one table, and returns its name. p_segment selects a
 -- partition of dedup.results. dedup.claim_texts has the readable key, group and owner of claims.
--- Its rows are left out if their topic or group was forgotten since, which means that their fence
--- is below the one in dedup.floors.
+-- Its rows are left out if an operator has since deleted all keys of their topic or group, which
+-- means that their fence is below the one in dedup.floors. The view dedup.all_texts adds the rows
+-- that are still packed (claims/texts.sql). dedup.forget_log lists deleted keys, and its here_only
+-- entries concern no other home.
 CREATE OR REPLACE FUNCTION dedup.export_rows_v1(p_table text, p_segment int) RETURNS text
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -37,6 +37,7 @@ BEGIN
   RETURN QUERY
   SELECT t.name, known.grp, bool_or(known.is_open)
     FROM dedup.topics t,
+         -- Reads only each topic's latest 100,000 open claims, to bound the cost.
          LATERAL ((SELECT claim.grp, true AS is_open FROM dedup.unfinished_claims claim
                     WHERE claim.topic_id = t.topic_id AND claim.is_open
                     ORDER BY claim.list_order DESC LIMIT 100000)

@@ -32,8 +32,8 @@ BEGIN
   END IF;
 END $$;
 
--- Returns why a key with p_state and the fence p_current must not be forgotten, or null. p_fence is the
--- fence that the operator expects, if any.
+-- Returns why a key with p_state and the fence p_current must not be forgotten, or null. p_fence is
+-- the fence that the operator expects, if any.
 --   replayed                          the record with p_fence has already been forgotten
 --   changed                           the key has another fence, or no record
 --   in_progress, in_doubt, exhausted  its state, unless p_force is set
@@ -57,8 +57,9 @@ BEGIN
     FROM dedup.key_state(p_topic, p_digest) existing;
 END $$;
 
--- Forgets a key unless it has a forget_obstacle. `fence` is that of its old record, `removed` says whether
--- it had one, and `pos` is the position in the forget log, which instances follow to evict their caches.
+-- Forgets a key unless it has a forget_obstacle. `fence` is that of its old record, `removed` says
+-- whether it had one, and `pos` is the position in the forget log, which instances follow to evict
+-- their caches.
 CREATE OR REPLACE FUNCTION dedup.forget_if_allowed(p_topic text, p_digest uuid, p_fence bigint,
     p_force boolean, OUT obstacle text, OUT fence bigint, OUT removed boolean, OUT pos bigint)
   LANGUAGE plpgsql AS $$
@@ -111,7 +112,7 @@ BEGIN
   SELECT coalesce(v_result.obstacle, 'ok'), v_result.removed, v_result.pos, dedup.now_ms()
     INTO status, removed, pos, home_ms;
   IF status <> 'ok' THEN RETURN; END IF;
-  PERFORM dedup.note_forgotten(p_digest, home_ms);
+  PERFORM dedup.note_forgotten(p_digest, home_ms);   -- for clients; see forgotten_keys.sql
   PERFORM dedup.audit_forget(p_topic, p_group, p_digest, v_result.fence, p_actor, p_reason);
   PERFORM pg_notify('dedup_forget', pos::text);
 END $$;

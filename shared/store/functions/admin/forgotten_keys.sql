@@ -1,6 +1,8 @@
--- Stores when an operator last forgot each key, by the key's digest (its hash). Single forgets and
--- forget jobs write the times, and clients read them through the service. A client compares them
--- with the rows of its inbox table, in which it records the keys that it has processed.
+-- Stores when an operator last forgot each key (deleted it, so that it can be accepted again), by
+-- the key's digest (its hash). Single forgets and forget jobs write the times, and clients read
+-- them through the service. A client compares them with the rows of its inbox table, in which it
+-- records the keys that it has processed. A row from before the forget no longer counts, so the
+-- work runs again.
 
 CREATE OR REPLACE FUNCTION dedup.note_forgotten(p_digest uuid, p_now bigint) RETURNS void
   LANGUAGE plpgsql AS $$

@@ -57,7 +57,8 @@ CREATE OR REPLACE FUNCTION dedup.import_key(p_context dedup.context, p_digest uu
     p_first_seen bigint, p_expires bigint, p_failed boolean, p_fingerprint int, p_receipt bigint)
   RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
-  -- Read before the lookup, so that insert_copy can detect a concurrent grant of the key.
+  -- Read before the lookup, so that insert_copy can detect that a request has accepted the key
+  -- meanwhile.
   v_reservation bigint := dedup.reservation_of(p_digest);
   v_records     dedup.fact[] := dedup.imported_facts(p_context, ARRAY[p_digest],
     ARRAY[p_first_seen], ARRAY[p_expires], ARRAY[p_failed], ARRAY[p_fingerprint], ARRAY[p_receipt]);
@@ -126,8 +127,8 @@ GRANT EXECUTE ON FUNCTION dedup.import_used_v1(int, bigint), dedup.import_warm_v
 
 -- Registers an import, and returns whether it discarded the progress of an earlier run. Progress is
 -- kept only if p_dependencies, which describes the topics and routes, is the same, and that run was
--- active at most p_pause_max_ms ago. With p_loads_rows, keys take effect during the import, so any
--- forget since then also discards the progress.
+-- active at most p_pause_max_ms ago. With p_loads_rows, keys take effect during the import, so the
+-- progress is also discarded if an operator has deleted any key since then (dedup.forget_position).
 CREATE OR REPLACE FUNCTION dedup.begin_import_v1(p_import uuid, p_dependencies text,
     p_loads_rows boolean, p_pause_max_ms bigint) RETURNS boolean
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

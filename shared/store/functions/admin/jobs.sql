@@ -1,6 +1,6 @@
--- Forget jobs, which forget the keys of a topic that were first seen in a range of time. A service
--- instance queues a job in each home (start_job_v1), and the home's janitor runs it in steps
--- (job_step_v1).
+-- Forget jobs, which delete the keys of a topic that were first seen in a range of time, so that
+-- they can be accepted again. A service instance queues a job in each home (start_job_v1), and the
+-- home's janitor runs it in steps (job_step_v1).
 --
 -- A key's record (base/record.sql; dedup.fact when decoded) names no topic, so a job goes through
 -- the topic's texts: the rows of dedup.claim_texts with each record's group and key. A key can also
@@ -25,6 +25,7 @@ BEGIN
    WHERE topic_row.name = p_topic AND NOT topic_row.deleted;
   IF NOT FOUND THEN RETURN 'no-topic'; END IF;
   IF v_topic.keep_key <> 'always' THEN RETURN 'keys-not-kept'; END IF;
+  -- The range excludes its end, and is cut off after now, so that later keys stay.
   INSERT INTO dedup.jobs (job_id, topic_id, topic, grp, from_ms, to_ms, dry_run, actor, reason,
       state, at_digest, looked, matched, created_ms, changed_ms)
     VALUES (p_job, v_topic.topic_id, p_topic, p_group, p_from, least(p_to, v_now + 1), p_dry_run,
@@ -93,9 +94,10 @@ BEGIN
   PERFORM dedup.set_origin(p_grant, v_record);
 END $$;
 
--- Forgets a key whose record is in the job's range, and keeps its grants outside that range. If one of
--- those is still valid, the one with the highest precedence becomes the record. Every home runs the
--- job for its own copy, so the other homes must not follow this forget.
+-- Forgets a key whose record is in the job's range, and keeps its grants outside that range. If one
+-- of those is still valid, the best becomes the record: done before open before released
+-- (row_precedence), and then the oldest. Every home runs the job for its own copy, so the other
+-- homes must not follow this forget.
 CREATE OR REPLACE FUNCTION dedup.forget_in_range(p_job dedup.jobs, p_digest uuid) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE
@@ -110,6 +112,7 @@ BEGIN
      AND dedup.is_in_job(p_job, entry.first_seen_ms);
   PERFORM dedup.forget_here(p_digest);
   INSERT INTO dedup.past_grants SELECT * FROM unnest(v_outside);
+  -- A past grant has its topic, group and key only if it lost to another home's grant or record.
   IF v_outside[1].until_ms > dedup.now_ms() AND v_outside[1].topic IS NOT NULL THEN
     PERFORM dedup.restore_grant(v_outside[1], p_job.topic_id);
   ELSE
@@ -151,7 +154,8 @@ BEGIN
      WHERE f.topic_id = p_text.topic_id AND f.grp IN ('', p_text.grp) AND p_text.fence < f.fence);
 END $$;
 
--- Classifies the record of a text for a job, or returns null if it has expired or is outside the range:
+-- Classifies the record of a text for a job, or returns null if it has expired or is outside the
+-- range:
 --   matched     the job forgets it
 --   unfinished  it is in progress, in doubt or exhausted
 --   undated     it is archived with a period that only overlaps the range

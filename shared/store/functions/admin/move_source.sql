@@ -27,6 +27,7 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.interrupt_autovacuum() RETURNS void
   LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 BEGIN
+  -- Wait 1000 ms longer than deadlock_timeout.
   PERFORM set_config('lock_timeout', (s.setting::bigint + 1000)::text, true)
      FROM pg_settings s WHERE s.name = 'deadlock_timeout';
   LOCK dedup.claims, dedup.results, dedup.claim_texts, dedup.event_decisions, dedup.entities,
@@ -136,8 +137,8 @@ CREATE OR REPLACE FUNCTION dedup.changes_within_v1(p_limit int, p_bytes bigint) 
 -- lines. The caller commits after the targets have stored them. A later change is logged again.
 -- Nothing is archived during a move, so a changed record is either a row of dedup.claims or gone.
 --   taken, backlog  how many changes were removed, and about how many remain
---   records         those of `digests` whose record changed or was forgotten
---   forgotten       those of `digests` that were forgotten
+--   records         those of `digests` whose record changed or was deleted by an operator
+--   forgotten       those of `digests` that an operator deleted
 --   topics_change   a counter that rises when a topic changes
 CREATE OR REPLACE FUNCTION dedup.take_changes_v1(p_limit int, OUT taken int, OUT backlog bigint,
     OUT digests uuid[], OUT records uuid[], OUT forgotten uuid[], OUT lines text[],
@@ -218,9 +219,9 @@ BEGIN
     prefixes = CASE WHEN h.name = ANY (v_move.homes) THEN h.prefixes
                     ELSE array_remove(h.prefixes, p_prefix) END;
   PERFORM dedup.record_shards(jsonb_build_object(p_prefix, v_move.homes));
-  -- Fails SQL callers whose snapshot is older than the switch.
+  -- Fails applications' transactions whose snapshot is older than the switch.
   UPDATE dedup.layout SET generation = generation + 1;
-  PERFORM pg_notify('dedup_forget', '');
+  PERFORM pg_notify('dedup_forget', '');   -- wakes the instances
 END $$;
 
 -- Removes those of p_texts (the key, group and owner of claims) whose keys belong to another home

@@ -43,9 +43,9 @@ BEGIN
   RETURN NULL;
 END $$;
 
--- Copies the source's topics and floors. A floor is the fence below which the claims of a forgotten
--- topic or group are void. p_epoch is the source's epoch, the highest part of its fences. Returns
--- the name of a topic that still differs, or null.
+-- Copies the source's topics and floors. When an operator deletes all keys of a topic or group, its
+-- floor is the fence below which its claims are void. p_epoch is the source's epoch, the highest
+-- part of its fences. Returns the name of a topic that still differs, or null.
 CREATE OR REPLACE FUNCTION dedup.receive_topics_v1(p_topics text, p_floors text, p_epoch int)
   RETURNS text
   LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off
@@ -102,6 +102,7 @@ DECLARE
   v_context dedup.context := dedup.read_layout();
   v_texts   dedup.claim_texts[];
 BEGIN
+  -- Repeat operators' deletions, which also hide the keys in this home's archives.
   PERFORM dedup.forget_one(forgotten_digest, v_context.now_ms, NULL)
      FROM unnest(p_forgotten) forgotten_digest;
   -- No partition of dedup.claims is frozen (read-only, to be archived) during a move, so every row
@@ -199,7 +200,7 @@ BEGIN
     IF cardinality(v_move.homes) > 1 THEN
       PERFORM dedup.record_shards(jsonb_build_object(v_move.prefix, v_move.homes));
     END IF;
-    PERFORM pg_notify('dedup_forget', '');
+    PERFORM pg_notify('dedup_forget', '');   -- wakes the instances
   END IF;
   RETURN EXISTS (SELECT FROM dedup.moves move WHERE move.run = p_run);
 END $$;

@@ -1,16 +1,20 @@
 -- Lists and counts unfinished claims: for operators, for the gauge metrics, and before a topic is
--- changed. The cost depends on the claims in the requested states and on those in flight, but not on
--- the other keys of the home.
+-- changed. The cost depends on the claims in the requested states and on those in flight, but not
+-- on the other keys of the home.
 --
--- A claim is unfinished until it is completed. It is open while its owner has not released it, even after
--- its lease has expired. In a row, `ends` is the end of the lease and `expires` the end of the window.
--- `meta` and `rules` are bit fields with the record's state and the topic's policy (base/record.sql).
+-- A claim is unfinished until it is completed. It is open while its owner has not released it, even
+-- after its lease has expired. In a row, `ends` is the end of the lease and `expires` the end of
+-- the window. `meta` and `rules` are bit fields with the record's state and the topic's policy
+-- (base/record.sql).
 --
--- Claims come from the table dedup.unfinished_claims, except for recent ones, whose texts (group, key,
--- owner and note) are still packed, many to a row. See claims/texts.sql.
+-- Claims come from the table dedup.unfinished_claims, except for recent ones, whose texts (group,
+-- key, owner and note) are still packed, many to a row. See claims/texts.sql.
+--
+-- OFFSET 0 keeps the planner from merging a subquery into the outer query, so that it is computed
+-- first, or stays one index probe per row.
 
--- The unfinished claims of these topics whose texts are still packed. Only the latest p_limit packed
--- texts are read, unless that is null.
+-- The unfinished claims of these topics whose texts are still packed. Only the latest p_limit
+-- packed texts are read, unless that is null.
 CREATE OR REPLACE FUNCTION dedup.packed_claims(p_topics int[], p_limit int)
   RETURNS dedup.unfinished_claims[] LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -28,15 +32,17 @@ END $$;
 
 -- Returns a claim's state as in dedup.record_state, and whether it is held: kept in doubt by
 -- `on_failure: hold`, so that it never expires. p_rules is the topic's policy, and p_hold_from the
--- time since which it holds failed work. Returns no row if the claim's topic or group was forgotten
--- (dedup.floors has the first fence after that), or if it is a copy that a reshard left behind.
+-- time since which it holds failed work. Returns no row if an operator has deleted all keys of the
+-- claim's topic or group (dedup.floors has the first fence after that), or if it is a copy that a
+-- reshard left behind.
 CREATE OR REPLACE FUNCTION dedup.listed_state(p_claim dedup.unfinished_claims, p_now bigint,
     p_rules int, p_hold_from bigint)
   RETURNS TABLE (state text, is_held boolean) LANGUAGE sql STABLE AS $$
   SELECT judged.state, judged.is_held
     FROM (SELECT dedup.record_state(p_claim.meta, expiry.expires, p_claim.ends, p_now, p_rules) AS state,
                  expiry.is_held
-            -- Postgres inlines record_state only if its arguments are cheap, so they are computed first.
+            -- Postgres inlines record_state only if its arguments are cheap, so they are computed
+            -- first.
             FROM (SELECT holding.is_held,
                          CASE WHEN holding.is_held THEN dedup.forever() ELSE p_claim.expires END AS expires
                     FROM dedup.is_held(p_claim.meta, p_claim.expires, p_claim.ends, p_now, p_rules,
@@ -48,8 +54,9 @@ CREATE OR REPLACE FUNCTION dedup.listed_state(p_claim dedup.unfinished_claims, p
                       WHERE f.topic_id = p_claim.topic_id AND f.grp IN ('', p_claim.grp)
                         AND p_claim.fence < f.fence) $$;
 
--- Returns the claim's listed_state if it passes a list's filters, and otherwise no row. Its note and
--- owner must contain p_note and p_owner, ignoring case, and its group must be p_group, unless those are null.
+-- Returns the claim's listed_state if it passes a list's filters, and otherwise no row. Its note
+-- and owner must contain p_note and p_owner, ignoring case, and its group must be p_group, unless
+-- those are null.
 CREATE OR REPLACE FUNCTION dedup.listed_if(p_claim dedup.unfinished_claims, p_now bigint, p_rules int,
     p_hold_from bigint, p_states text[], p_note text, p_owner text, p_group text)
   RETURNS TABLE (state text, is_held boolean) LANGUAGE sql STABLE AS $$
@@ -60,8 +67,8 @@ CREATE OR REPLACE FUNCTION dedup.listed_if(p_claim dedup.unfinished_claims, p_no
                        AND (p_owner IS NULL OR strpos(lower(claim_text.owner), lower(p_owner)) > 0)
                       FROM dedup.text_of(p_claim.digest, p_claim.fence, p_claim.meta) claim_text) END $$;
 
--- Keeps those of p_states that the topic's policy allows. `lapsed` means that the lease has expired and
--- the key may be retried.
+-- Keeps those of p_states that the topic's policy allows. `lapsed` means that the lease has expired
+-- and the key may be retried.
 CREATE OR REPLACE FUNCTION dedup.possible_states(p_states text[], p_rules int) RETURNS text[]
   LANGUAGE sql IMMUTABLE AS $$
   SELECT ARRAY(SELECT state FROM unnest(p_states) state
@@ -71,8 +78,8 @@ CREATE OR REPLACE FUNCTION dedup.possible_states(p_states text[], p_rules int) R
                                  ELSE true END) $$;
 
 -- Returns a page of the claims in p_states (values of dedup.record_state) that follow the position
--- (p_after_topic, p_after). Topics are sorted by their id, and each topic's claims oldest first. The
--- function is STABLE and so reads one snapshot: it cannot miss a text that is being unpacked.
+-- (p_after_topic, p_after). Topics are sorted by their id, and each topic's claims oldest first.
+-- The function is STABLE and so reads one snapshot: it cannot miss a text that is being unpacked.
 CREATE OR REPLACE FUNCTION dedup.list_claims(p_topics text[], p_states text[], p_note text, p_owner text,
     p_group text, p_after_topic int, p_after uuid, p_limit int, p_now bigint)
   RETURNS TABLE (topic_id int, list_order uuid, topic text, digest uuid, grp text, key text, owner text,
@@ -98,7 +105,8 @@ BEGIN
   LOOP
     CONTINUE WHEN v_topic.states = '{}';
     RETURN QUERY
-    -- One ordered index scan for the open claims and one for the released ones, each only if needed.
+    -- One ordered index scan for the open claims and one for the released ones, each only if
+    -- needed.
     WITH open_or_released AS (
       SELECT page.*
         FROM (SELECT true WHERE v_topic.states <> '{released}'
@@ -111,7 +119,8 @@ BEGIN
                        WHERE claim.topic_id = v_topic.topic_id AND claim.is_open = wanted.is_open
                          AND claim.list_order > v_topic.after
                        ORDER BY claim.list_order LIMIT p_limit) page),
-    -- Claims that those scans miss: those released on their last attempt, and those with packed texts.
+    -- Claims that those scans miss: those released on their last attempt, and those with packed
+    -- texts.
     exhausted_or_packed AS (
       SELECT claim.*, listed.*
         FROM (SELECT * FROM dedup.unfinished_claims claim

@@ -1,11 +1,13 @@
 -- Functions that service instances call for operators and monitoring: forgetting a whole topic or
 -- group, reading the audit log, listing the instances, and reading the home's gauge metrics.
 --
--- The forget log is the list of forgotten keys, which instances follow to evict them from their
--- caches (records.sql). A feed, a row of dedup.feeds, is one instance's position in that log.
+-- To forget keys is to delete them, so that they can be accepted again. The forget log lists them,
+-- and instances follow it to evict them from their caches (records.sql). A feed, a row of
+-- dedup.feeds, is one instance's position in that log.
 
--- Forgets a whole topic or one of its groups, and reopens the topic. It raises the generation, a counter
--- that is hashed into every key's digest, so the old records are never found again and expire as usual.
+-- Forgets a whole topic or one of its groups, and reopens the topic. It raises the generation, a
+-- counter that is hashed into every key's digest, so the old records are never found again and
+-- expire as usual.
 --
 -- close_topic_v1 must have closed the topic under the id p_closing, and earlier transactions must
 -- have ended (await_closed_v1). This function then stores a new fence in dedup.floors. Claims with
@@ -61,6 +63,7 @@ BEGIN
     WHERE topic_row.topic_id = v_topic.topic_id;
   -- Fails SQL callers with an older snapshot, which would still use the old generation.
   UPDATE dedup.layout SET generation = generation + 1;
+  -- The nil digest stands for a whole topic or group.
   pos := dedup.log_forget('00000000-0000-0000-0000-000000000000', v_now);
   INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason)
     VALUES (v_now, p_actor, CASE p_group WHEN '' THEN 'forget-topic' ELSE 'forget-group' END,
@@ -70,8 +73,8 @@ END $$;
 GRANT EXECUTE ON FUNCTION
   dedup.raise_generation_v1(uuid, bytea, text, uuid, bigint, text, text, text, text) TO dedup_service;
 
--- Returns the audit entries before the id p_before, newest first. The topic and the key's digest are
--- optional filters.
+-- Returns the audit entries before the id p_before, newest first. The topic and the key's digest
+-- are optional filters.
 CREATE OR REPLACE FUNCTION dedup.audit_v2(p_home uuid, p_secret bytea, p_topic text, p_digest uuid,
     p_before bigint, p_limit int)
   RETURNS TABLE (id bigint, at_ms bigint, actor text, action text, topic text, grp text, digest uuid,
@@ -110,7 +113,8 @@ BEGIN
     VALUES (p_process, p_instance, p_region, p_incarnation, p_pos, dedup.now_ms(), v_planned_shards,
             p_failure)
     ON CONFLICT (process) DO NOTHING;
-  -- Only a new process removes dead ones, so that a region's last processes stay listed.
+  -- Only a new process removes those that were silent for a day, so that a region's last processes
+  -- stay listed.
   DELETE FROM dedup.feeds f WHERE f.region = p_region AND f.heard_ms < dedup.now_ms() - 86400000;
 END $$;
 

@@ -42,7 +42,8 @@ BEGIN
 END $$;
 
 -- Returns this home's map and state, as the JSON of the Rust type `StoredState`. It also works in a
--- home that cannot issue fences, where dedup.timeline() raises an error.
+-- home that cannot issue fences, where dedup.timeline() raises an error. A write of the map is due
+-- after 900 ms, just under the second between two merges.
 CREATE OR REPLACE FUNCTION dedup.home_state_v1() RETURNS text
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
@@ -51,7 +52,8 @@ BEGIN
   BEGIN
     v_timeline := dedup.timeline();
   EXCEPTION
-    WHEN SQLSTATE 'DD002' THEN NULL;
+    WHEN SQLSTATE 'DD002' THEN NULL;   -- the timeline went back
+    -- The server refuses the WAL functions, so use the last recorded timeline.
     WHEN object_not_in_prerequisite_state THEN v_timeline := (SELECT h.timeline FROM dedup.home h);
   END;
   RETURN (
@@ -96,7 +98,7 @@ BEGIN
     -- Raising this counter makes instances verify the home again, and fails SQL callers with an
     -- older snapshot.
     UPDATE dedup.layout SET generation = generation + 1;
-    PERFORM pg_notify('dedup_forget', '');
+    PERFORM pg_notify('dedup_forget', '');   -- wakes the instances
   END IF;
 END $$;
 
@@ -117,7 +119,8 @@ DECLARE
 BEGIN
   SELECT * INTO v_old FROM dedup.ownership FOR UPDATE;
   IF p_received IS NULL AND (v_old.checkpoint < p_checkpoint) IS NOT TRUE THEN
-    -- A replaced primary must be suspended too, although no standby follows it.
+    -- Do not wait for a standby. After a failover, the old primary has none, but must be suspended
+    -- too.
     PERFORM set_config('synchronous_commit', 'local', true);
   END IF;
   IF p_revision <> (SELECT dedup.ownership_revision(h, o) FROM dedup.home h, dedup.ownership o) THEN
@@ -159,7 +162,8 @@ BEGIN
 END $$;
 
 -- `dedup import` calls this before it loads a home's export into a database that replaces the home.
--- If this database is not in service yet, it counts as incomplete until end_replacement_v1.
+-- If this database is not in service yet, it counts as incomplete (`imported` is '{}') until
+-- end_replacement_v1. `inherited` has the prefixes that it served before an upgrade added the map.
 CREATE OR REPLACE FUNCTION dedup.begin_replacement_v1() RETURNS void
   LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   UPDATE dedup.ownership o SET imported = '{}' FROM dedup.home h

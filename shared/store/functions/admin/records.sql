@@ -1,5 +1,6 @@
--- Looks up and removes single records for operators, and maintains the forget log: the list of
--- forgotten keys, which service instances follow to evict them from their caches.
+-- Looks up and removes single records for operators, and maintains the forget log: the list of keys
+-- that were deleted ("forgotten") so that they can be accepted again. Service instances follow it
+-- to evict them from their caches.
 --
 -- A record (dedup.fact when decoded) is stored under its key's digest, in a segment (a partition of
 -- dedup.claims) or an archive; see base/record.sql. The layout is the current list of those, and
@@ -65,8 +66,8 @@ BEGIN
 END $$;
 
 -- Removes a digest's records from all segments and archives, and logs the forget so that instances
--- invalidate their caches. The caller holds the layout lock and sends the notification. Raises DD998
--- if it finds a row whose fence is not among p_fences, unless that is null.
+-- invalidate their caches. The caller holds the layout lock and sends the notification. Raises
+-- DD998 if it finds a row whose fence is not among p_fences, unless that is null.
 CREATE OR REPLACE FUNCTION dedup.forget_one(p_digest uuid, p_now bigint, p_fences bigint[],
     OUT removed boolean, OUT pos bigint)
   LANGUAGE plpgsql AS $$
@@ -87,7 +88,7 @@ BEGIN
     v_rounds := v_rounds + 1;
     IF v_rounds > 20 THEN
       RAISE EXCEPTION 'the record kept changing concurrently; gave up after 20 attempts'
-        USING ERRCODE = '55P03';
+        USING ERRCODE = '55P03';   -- lock_not_available
     END IF;
     IF v_row.frozen THEN
       INSERT INTO dedup.tombstones (digest, place) VALUES (p_digest, v_row.segment_id)
@@ -103,8 +104,8 @@ BEGIN
     END IF;
   END LOOP;
   PERFORM dedup.index_claims(ARRAY[p_digest]);
-  -- Archives are immutable, so each one that has the key gets a tombstone, as does an unreadable one
-  -- that may have it. Locking the archive's row keeps it from being merged meanwhile. If it has
+  -- Archives are immutable, so each one that has the key gets a tombstone, as does an unreadable
+  -- one that may have it. Locking the archive's row keeps it from being merged meanwhile. If it has
   -- already been merged, a later iteration searches the merged archive.
   LOOP
     SELECT a.archive_id INTO v_archive FROM dedup.archives a
@@ -117,7 +118,8 @@ BEGIN
     PERFORM 1 FROM dedup.archives a WHERE a.archive_id = v_archive AND a.state = 'live' FOR SHARE;
     CONTINUE WHEN NOT FOUND;
     removed := removed OR v_kind = dedup.kind_archived();
-    -- An archive has no fences, so delete by digest. The key cannot be granted again before this commits.
+    -- An archive has no fences, so delete by digest. The key cannot be granted again before this
+    -- commits.
     DELETE FROM dedup.claim_texts t WHERE t.digest = p_digest;
     -- The archive's source segment gets one too, because lookups may still read its tables.
     INSERT INTO dedup.tombstones (digest, place)
@@ -136,7 +138,8 @@ BEGIN
   DELETE FROM dedup.past_grants g WHERE g.digest = p_digest;
   PERFORM dedup.clear_origins(ARRAY[p_digest]);
   UPDATE dedup.conflicts c SET key = NULL WHERE c.digest = p_digest AND c.key IS NOT NULL;
-  -- A note or owner may quote the key. The fence stays, so that a repeated action is still recognized.
+  -- A note or owner may quote the key. The fence stays, so that a repeated action is still
+  -- recognized.
   UPDATE dedup.audit a SET details = a.details - 'note' - 'owner'
    WHERE a.digest = p_digest AND a.details ?| '{note,owner}';
   pos := dedup.log_forget(p_digest, p_now);
@@ -152,10 +155,10 @@ BEGIN
   UPDATE dedup.forget_log logged SET here_only = true WHERE logged.pos = v_pos;
 END $$;
 
--- The heartbeat that an instance runs every second and after each notification. Returns the home's time,
--- the end of the forget log, the counters of changes to topics and segments, and the incarnation, which
--- rises with every failover or restore.
--- PL/pgSQL caches the plan. Before version 18, Postgres replans a SQL function in every statement.
+-- The heartbeat that an instance runs every second and after each notification. Returns the home's
+-- time, the end of the forget log, the counters of changes to topics and segments, and the
+-- incarnation, which rises with every failover or restore. PL/pgSQL caches the plan. Before version
+-- 18, Postgres replans a SQL function in every statement.
 CREATE OR REPLACE FUNCTION dedup.pulse_v1(OUT home_ms bigint, OUT forget_pos bigint,
     OUT topics_change bigint, OUT segments_change bigint, OUT incarnation int, OUT standbys text,
     OUT node text)
@@ -166,6 +169,7 @@ BEGIN
     (SELECT n FROM dedup.changes WHERE what = 'topics'),
     (SELECT n FROM dedup.changes WHERE what = 'segments'),
     (SELECT CASE WHEN pg_is_in_recovery() THEN 0
+                 -- A timeline is below 2048, so both counters fit into one number.
                  ELSE h.epoch * 2048 + dedup.timeline_of(h.timeline, h.timeline_boot, true) END
        FROM dedup.home h),
     current_setting('synchronous_standby_names'), current_setting('cluster_name')
@@ -184,7 +188,8 @@ CREATE OR REPLACE FUNCTION dedup.forgets_v1(p_after bigint, p_since_ms bigint, p
 DECLARE
   v_from bigint := greatest(p_after, (SELECT p.pos FROM dedup.forget_position p) - p_most);
 BEGIN
-  -- at_ms never decreases along the log, so the entries before p_since_ms can be skipped by position.
+  -- at_ms never decreases along the log, so the entries before p_since_ms can be skipped by
+  -- position.
   v_from := greatest(v_from, (
     SELECT logged.pos FROM dedup.forget_log logged WHERE logged.at_ms >= p_since_ms
      ORDER BY logged.at_ms, logged.pos LIMIT 1) - 1);
@@ -197,14 +202,16 @@ END $$;
 GRANT EXECUTE ON FUNCTION dedup.lookup_v1(uuid, bytea, uuid), dedup.pulse_v1(),
   dedup.forgets_v1(bigint, bigint, bigint, int) TO dedup_service;
 
--- Appends an entry to the forget log, and returns its position. The nil digest means that a topic has
--- changed, or that it or one of its groups was forgotten. The caller sends the notification.
+-- Appends an entry to the forget log, and returns its position. The nil digest means that a topic
+-- has changed, or that it or one of its groups was forgotten. The caller sends the notification.
 CREATE OR REPLACE FUNCTION dedup.log_forget(p_digest uuid, p_now bigint) RETURNS bigint
   LANGUAGE plpgsql AS $$
 DECLARE
   v_pos bigint;
   v_at  bigint;
 BEGIN
+  -- Unlike the log, a sequence is visible at once, so a concurrent insert of the key can notice
+  -- this forget (claims/insert.sql).
   PERFORM nextval('dedup.forgotten');
   UPDATE dedup.forget_position p SET pos = p.pos + 1, at_ms = greatest(p.at_ms, p_now)
     RETURNING p.pos, p.at_ms INTO v_pos, v_at;

@@ -10,10 +10,10 @@ CREATE OR REPLACE FUNCTION dedup.topic_definitions_v1() RETURNS text
   SELECT h.topics FROM dedup.export_home_v1() h $$;
 GRANT EXECUTE ON FUNCTION dedup.topic_definitions_v1() TO dedup_service;
 
--- Copies the newer topics of another home. A higher generation means that a topic or group was
--- forgotten, so it also stores a floor: a fence below which claims are void. Instances would copy
--- the topics too, but too late: the generation is hashed into every key, so a key that is granted
--- before it rises would be accepted again afterwards.
+-- Copies the newer topics of another home. A higher generation means that an operator has deleted
+-- all keys of a topic or group, so it also stores a floor: a fence below which claims are void.
+-- Instances would copy the topics too, but too late: the generation is hashed into every key, so a
+-- key that is accepted before it rises would be accepted again afterwards.
 CREATE OR REPLACE FUNCTION dedup.recover_topics_v1(p_topics text) RETURNS void
   LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $$
 DECLARE
@@ -114,6 +114,6 @@ BEGIN
   UPDATE dedup.home h SET
     first_home_id = coalesce(h.first_home_id, h.home_id), home_id = gen_random_uuid(),
     epoch = dedup.checked_epoch(greatest(h.epoch, p_epoch));
-  PERFORM pg_notify('dedup_forget', '');
+  PERFORM pg_notify('dedup_forget', '');   -- wakes the instances
   RETURN dedup.raise_epoch_v1(p_reason);
 END $$;

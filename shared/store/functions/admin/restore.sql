@@ -85,8 +85,8 @@ DECLARE
   v_weaker_topic text;
   v_same_name    boolean := p_name = (SELECT h.name FROM dedup.home h);
   -- Claim tokens work only in a home of the same name. Elsewhere the fences may change. They are
-  -- shifted above those in dedup.floors, because a claim with a lower fence counts as forgotten
-  -- with its topic or group.
+  -- shifted above those in dedup.floors, because a claim with a lower fence counts as deleted by an
+  -- operator, with its whole topic or group.
   v_epoch_shift  int := (SELECT coalesce(max(dedup.fence_epoch(f.fence)), 0) FROM dedup.floors f
                           WHERE NOT v_same_name);
 BEGIN
@@ -113,7 +113,8 @@ BEGIN
             t.keep_key, t.keep_results_ms, t.policies)
         <> (incoming.deleted, incoming.window_ms, incoming.lease_ms, incoming.lease_max_ms,
             incoming.keep_key, incoming.keep_results_ms, dedup.stored_policies(incoming.policies)));
-  -- A kept topic must not free keys that are in doubt or exhausted in the export.
+  -- A kept topic must not free keys that are in doubt or exhausted in the export. `mode: observe`
+  -- (is_observed) would, because it lets all work run.
   SELECT t.name INTO v_weaker_topic
     FROM jsonb_populate_recordset(NULL::dedup.topics, p_topics::jsonb) incoming
     JOIN dedup.topics t USING (name),
@@ -135,8 +136,8 @@ BEGIN
      AND p_home NOT IN (h.home_id, coalesce(h.first_home_id, h.home_id));
 END $$;
 
--- Appends the exported forgets that this home's forget log lacks. Times in the log must not
--- decrease, so forgets that are older than its end are skipped.
+-- Appends the exported forgets (operators' deletions of keys) that this home's forget log lacks.
+-- Times in the log must not decrease, so forgets that are older than its end are skipped.
 CREATE OR REPLACE FUNCTION dedup.restore_forgets(p_rows jsonb) RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
   v_forget dedup.forget_log;
@@ -226,6 +227,7 @@ BEGIN
     INTO v_rows FROM dedup.layout l, jsonb_array_elements(v_rows) row_json;
   PERFORM dedup.make_room_for_ids(p_table, v_rows);
   -- Delete the rows that differ from the file but still match their marks, then insert the missing.
+  -- OFFSET 0 keeps NOT EXISTS one index probe per row.
   EXECUTE format($sql$
     DELETE FROM dedup.%1$I t USING jsonb_populate_recordset(NULL::dedup.%1$I, $1) i
      WHERE %2$s AND dedup.row_hash(t) <> dedup.row_hash(i)

@@ -4,7 +4,8 @@
 -- row as an import wrote it, and shows whether the row has changed here since. p_source is the
 -- exported home's number in dedup.import_sources.
 
--- The hash in a record's mark. It changes whenever a claim is extended, ended or granted again.
+-- The hash in a record's mark. It changes whenever a claim is extended or ended, or the key is
+-- accepted again.
 CREATE OR REPLACE FUNCTION dedup.record_hash(fence bigint, meta int, ends bigint) RETURNS uuid
   LANGUAGE sql STABLE AS $$
   SELECT dedup.json_hash(
@@ -15,8 +16,9 @@ CREATE OR REPLACE FUNCTION dedup.remove_and_evict(p_found dedup.found_record, p_
   RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   PERFORM dedup.remove_found(p_found);
-  -- The eviction enters the forget log with the export's time, so that the forgets of a still newer
-  -- export can be appended after it.
+  -- The eviction enters the log of deleted keys (dedup.forget_log), whose times must not decrease.
+  -- It gets the export's time, so that the entries of a still newer export can be appended after
+  -- it.
   PERFORM dedup.evict_from_caches((p_found.fact).digest, p_exported_ms)
     WHERE dedup.is_done((p_found.fact).meta);
 END $$;

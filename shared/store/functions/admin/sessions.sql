@@ -1,5 +1,5 @@
--- Lets operators sign out of the web console. A console session is a signed cookie, which would stay
--- valid until it expires. The service therefore records a session here at sign-out, and checks
+-- Lets operators sign out of the web console. A console session is a signed cookie, which would
+-- stay valid until it expires. The service therefore records a session here at sign-out, and checks
 -- cookies against this list.
 
 -- Records that a session has ended. p_seconds is how long its cookie remains valid. Each call also

@@ -1,20 +1,21 @@
--- Reads and changes this home's copies of the topics. Service instances call these functions to keep
--- their own copies current, and to apply an operator's change to every home.
+-- Reads and changes this home's copies of the topics. Service instances call these functions to
+-- keep their own copies current, and to apply an operator's change to every home.
 --
 -- Among the copies in all homes, the highest (version, stamp) wins; the stamp is a random
 -- tie-breaker. The revision is this home's own change counter. It is negative while the topic is
 -- closed, which stops its requests. A generation is a counter that is hashed into every key's
--- digest, so raising it forgets a topic or group.
+-- digest, so raising it forgets a topic or group: all its keys can be accepted again.
 
 -- Notes that the topic has keys that are retained until p_until, for await_closed_v1. The stored
--- time includes a margin, so that most calls write nothing.
+-- time includes a margin, so that most calls write nothing: an eighth of the remaining time, from a
+-- second to an hour.
 CREATE OR REPLACE FUNCTION dedup.mark_topic_used(p_topic int, p_until bigint, p_now bigint)
   RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   IF NOT EXISTS (SELECT 1 FROM dedup.topic_use
                   WHERE topic_id = p_topic AND live_until_ms >= p_until) THEN
     INSERT INTO dedup.topic_use VALUES (p_topic,
-      CASE WHEN p_until = 9223372036854775807 THEN p_until
+      CASE WHEN p_until = 9223372036854775807 THEN p_until   -- never expires
            ELSE p_until + least(3600000, greatest(1000, (p_until - p_now) / 8)) END);
   END IF;
 END $$;
@@ -24,9 +25,9 @@ END $$;
 -- has had one since, `whole` is true and all topics are returned. A single row without a name means
 -- that nothing has changed.
 --
--- A transaction that changes a topic locks the counter until it commits, so a reader that sees a count
--- also sees all earlier changes. A closed topic is always returned, because its closure can time out
--- without any change.
+-- A transaction that changes a topic locks the counter until it commits, so a reader that sees a
+-- count also sees all earlier changes. A closed topic is always returned, because its closure can
+-- time out without any change.
 CREATE OR REPLACE FUNCTION dedup.topics_v3(p_incarnation int, p_change bigint)
   RETURNS TABLE (incarnation int, change bigint, whole boolean, name text, version bigint,
     stamp uuid, generation bigint, groups text, revision bigint, deleted boolean, window_ms bigint,
@@ -48,8 +49,8 @@ BEGIN   -- PL/pgSQL caches the plan
       OR t.revision > p_change OR t.revision < 0;
 END $$;
 
--- Returns a topic's shorter_windows: pairs of the time when its window grew, and the old window. It is a
--- separate call, because the columns of topics_v3 are fixed.
+-- Returns a topic's shorter_windows: pairs of the time when its window grew, and the old window. It
+-- is a separate call, because the columns of topics_v3 are fixed.
 CREATE OR REPLACE FUNCTION dedup.shorter_windows_v1(p_topic text) RETURNS text
   LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -99,8 +100,8 @@ CREATE OR REPLACE FUNCTION dedup.higher_generations(p_left jsonb, p_right jsonb)
 --   p_closed  the change needs a closed topic: it is a deletion or a new definition
 --   p_if      this home's copy must have this stamp
 --
--- A closed topic accepts only the change that it was closed for. The first home accepts it until the
--- closure times out, and the others at any time. A live copy replaces a deleted one only if its
+-- A closed topic accepts only the change that it was closed for. The first home accepts it until
+-- the closure times out, and the others at any time. A live copy replaces a deleted one only if its
 -- generation is higher, so that deleted keys do not come back.
 --
 -- With p_action, the home audits a change that it accepts. p_changes has the old and new settings.
@@ -137,8 +138,8 @@ BEGIN
     AND NOT (p_next AND p_closed AND t.revision > 0)
     AND NOT (t.deleted AND NOT p_deleted AND p_generation <= t.generation);
   v_is_accepted := FOUND;
-  -- Append a marker to the log of forgotten keys. Instances report their position in that log,
-  -- which then shows when they all have the update.
+  -- Append a marker, the nil digest, to the log of forgotten keys. Instances report their position
+  -- in that log, which then shows when they all have the update.
   IF v_is_accepted AND p_version > 1 THEN
     PERFORM dedup.evict_from_caches('00000000-0000-0000-0000-000000000000', dedup.now_ms());
     PERFORM pg_notify('dedup_forget', p.pos::text) FROM dedup.forget_position p;
@@ -160,7 +161,7 @@ CREATE OR REPLACE FUNCTION dedup.close_topic_v1(p_name text, p_closing uuid, p_d
 #variable_conflict use_column
 DECLARE
   v_topic    dedup.topics;
-  v_revision bigint := dedup.changed('topics');   -- locked before the topic's row, as in put_topic_v3
+  v_revision bigint := dedup.changed('topics');   -- locked before the topic, as in put_topic_v3
 BEGIN
   SELECT topic_row.* INTO v_topic FROM dedup.topics topic_row
    WHERE topic_row.name = p_name AND NOT topic_row.deleted FOR UPDATE;
@@ -196,8 +197,8 @@ BEGIN
   RETURN FOUND;
 END $$;
 
--- Waits up to p_ms for the transactions that may have read the topic while it was open. Call it after
--- close_topic_v1 has committed.
+-- Waits up to p_ms for the transactions that may have read the topic while it was open. Call it
+-- after close_topic_v1 has committed.
 -- status: ok, held if some are still running, or not-closed if the topic is no longer closed.
 -- used: whether the topic may still have live records, or entities of a state machine.
 CREATE OR REPLACE FUNCTION dedup.await_closed_v1(p_name text, p_closing uuid, p_ms int,

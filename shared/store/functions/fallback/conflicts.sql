@@ -4,8 +4,9 @@
 -- home stores it when a fallback home, which decided the key on its behalf, delivers the other
 -- grant (reconcile.sql).
 
--- Returns a conflict's key, or null if its whole topic or group was forgotten since. Such a forget
--- writes a row of dedup.floors with the last conflict id that it covers. The group '' means all groups.
+-- Returns a conflict's key, or null if an operator has since deleted all keys of its topic or
+-- group. That writes a row of dedup.floors with the last conflict id that it covers. The group ''
+-- means all groups.
 CREATE OR REPLACE FUNCTION dedup.conflict_key(p_conflict dedup.conflicts) RETURNS text
   LANGUAGE sql STABLE AS $$
   SELECT p_conflict.key WHERE NOT EXISTS (
@@ -75,8 +76,8 @@ CREATE OR REPLACE FUNCTION dedup.list_conflicts(topic text, since timestamptz DE
    ORDER BY c.id DESC $$;
 GRANT EXECUTE ON FUNCTION dedup.list_conflicts(text, timestamptz) TO dedup_app;
 
--- Appends an operator's name and note to a conflict's stored note, unless the note is already there.
--- Beyond 16,384 characters, the oldest text is dropped.
+-- Appends an operator's name and note to a conflict's stored note, unless the note is already
+-- there. Beyond 16,384 characters, the oldest text is dropped.
 CREATE OR REPLACE FUNCTION dedup.joined_notes(stored text, note text, actor text) RETURNS text
   LANGUAGE sql IMMUTABLE AS $$
   SELECT CASE WHEN stored IS NULL THEN note
@@ -99,8 +100,8 @@ BEGIN
     RETURNING c.id, c.topic;
 END $$;
 
--- Acknowledges the oldest unacknowledged conflicts of a topic that were found before the time p_before.
--- Returns how many, at most p_limit.
+-- Acknowledges the oldest unacknowledged conflicts of a topic that were found before the time
+-- p_before. Returns how many, at most p_limit.
 CREATE OR REPLACE FUNCTION dedup.acknowledge_topic_v1(p_home uuid, p_secret bytea, p_topic text,
     p_before bigint, p_limit int, p_actor text, p_note text) RETURNS bigint
   LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

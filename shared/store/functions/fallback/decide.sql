@@ -6,6 +6,8 @@
 --
 -- A digest is the hash of a key, and a dedup.fact is a decoded record whose `kind` says what
 -- happened to it (base/codes.sql).
+--
+-- OFFSET 0 keeps a subquery one index probe per key, instead of a join.
 
 -- Returns, for each request, null if this home decides it, and otherwise the reason: kind_elsewhere
 -- (ask the key's home) or kind_busy (the key's unfinished claim is being delivered). This home
@@ -54,8 +56,8 @@ BEGIN
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.decided_here_v1 TO dedup_service;
 
--- Splits the requests into one array per field, and calls dedup.decide_keys with the lock timeout of
--- instances. A request's group and key are stored only if the key's own home would store them.
+-- Splits the requests into one array per field, and calls dedup.decide_keys with the lock timeout
+-- of instances. A request's group and key are stored only if the key's own home would store them.
 CREATE OR REPLACE FUNCTION dedup.decide_for_fallback(p_context dedup.context,
     p_topics dedup.topic_state[], p_filters uuid[], p_candidates uuid[], p_locations int[],
     p_requests dedup.request[])
@@ -125,7 +127,7 @@ BEGIN
       CONTINUE WHEN v_decided.fences[v_index] IS NULL;
       v_fences[v_items[v_index]] := v_decided.fences[v_index];
       v_records[v_items[v_index]] := dedup.granted_fact(p_requests[v_items[v_index]],
-        v_decided.fences[v_index], 1, v_context.now_ms, v_context.origin_ms);
+        v_decided.fences[v_index], 1, v_context.now_ms, v_context.origin_ms);   -- 1: the attempt
     END LOOP;
     FOREACH v_decision IN ARRAY coalesce(v_decided.others, '{}') LOOP
       v_decision.item := v_items[v_decision.item];
@@ -137,6 +139,7 @@ BEGIN
     END LOOP;
     PERFORM dedup.journal_grants(p_for, p_topics, v_eventual, p_requests, v_records);
   END IF;
+  -- Add a row for each request that this home does not decide. Both reasons' codes are above 0.
   IF v_summary.status = 'ok' AND 0 < ANY (v_exclusions) THEN
     v_decisions := v_decisions || ARRAY(
       SELECT (exclusion.item,
@@ -157,9 +160,9 @@ BEGIN
   RETURN NEXT v_summary;
 END $$;
 
--- Returns null if this home finishes the claim, `busy` if the claim is being delivered, or `elsewhere`
--- if the key's home has it. It locks the journal entry, so that a concurrent delivery carries the new
--- state.
+-- Returns null if this home finishes the claim, `busy` if the claim is being delivered, or
+-- `elsewhere` if the key's home has it. It locks the journal entry, so that a concurrent delivery
+-- carries the new state.
 CREATE OR REPLACE FUNCTION dedup.finish_exclusion(p_request dedup.finish_item) RETURNS text
   LANGUAGE plpgsql AS $$
 DECLARE
@@ -168,7 +171,8 @@ BEGIN
   SELECT dedup.is_in_delivery(j) AND dedup.is_open(j.meta) INTO v_in_delivery
     FROM dedup.journal j WHERE j.digest = p_request.digest AND j.fence = p_request.fence FOR UPDATE;
   IF FOUND THEN RETURN CASE WHEN v_in_delivery THEN 'busy' END; END IF;
-  -- The record of a delivered grant may still be here. In an `eventual` topic, so may a later grant.
+  -- The record of a delivered grant may still be here. In an `eventual` topic, so may a later
+  -- grant.
   RETURN CASE WHEN NOT EXISTS (
     SELECT FROM dedup.segment_rows(dedup.read_layout(), ARRAY[p_request.digest]) claim
      WHERE claim.fence = p_request.fence
@@ -178,8 +182,8 @@ BEGIN
 END $$;
 
 -- Completes, releases or extends claims that this home granted for another one, and updates their
--- journal entries. It works like finish_v3 (api/instances.sql), with the additional status `elsewhere`:
--- the claim has been delivered, so the instance must finish it in the key's home.
+-- journal entries. It works like finish_v3 (api/instances.sql), with the additional status
+-- `elsewhere`: the claim has been delivered, so the instance must finish it in the key's home.
 CREATE OR REPLACE FUNCTION dedup.fallback_finish_v2(p_home uuid, p_secret bytea, p_not_after bigint,
     p_operation text, p_requests dedup.finish_item[])
   RETURNS dedup.finish_row[] LANGUAGE plpgsql SECURITY DEFINER

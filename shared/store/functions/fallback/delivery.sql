@@ -16,8 +16,8 @@ CREATE OR REPLACE FUNCTION dedup.entry_result(p_entry dedup.journal) RETURNS SET
    LIMIT 1 $$;
 
 -- Returns the queued entries for p_for after the id p_after as JSON, and marks them as in delivery.
--- The page ends with the entry whose result takes it over 4 MB. Only one process delivers at a time:
--- p_mover identifies the caller, which keeps its turn for 10 s after each call.
+-- The page ends with the entry whose result takes it over 4 MB. Only one process delivers at a
+-- time: p_mover identifies the caller, which keeps its turn for 10 s after each call.
 -- status: ok, wrong-home, or `another` if it is not p_mover's turn or p_for is unreachable again.
 CREATE OR REPLACE FUNCTION dedup.journal_next_v1(p_home uuid, p_secret bytea, p_for text,
     p_mover uuid, p_limit int, p_after bigint DEFAULT 0, OUT status text, OUT ids bigint[],
@@ -28,6 +28,7 @@ DECLARE
   v_now bigint := dedup.now_ms();
 BEGIN
   IF NOT dedup.is_home(p_home, p_secret) THEN status := 'wrong-home'; RETURN; END IF;
+  -- A turn that ends over 10 s from now is void too, because the clock was set back.
   UPDATE dedup.sides s SET mover = p_mover, mover_until_ms = v_now + 10000
    WHERE s.for_home = p_for AND NOT s.apart
      AND (s.mover = p_mover OR s.mover_until_ms NOT BETWEEN v_now AND v_now + 10000);
@@ -102,10 +103,11 @@ BEGIN
     FROM delivered d WHERE NOT v_keeps_ended OR dedup.is_open(d.meta);
   IF v_digests IS NULL THEN RETURN 'ok'; END IF;
   PERFORM dedup.remove_delivered(v_digests, v_fences);
-  -- With v_keeps_ended, only open claims were removed. Those are never frozen or archived, so no
-  -- forget is needed, and one would also remove a later grant of the key.
+  -- With v_keeps_ended, only open claims were removed. Those are never frozen or archived, so
+  -- forget_here below is not needed, and it would also remove a later grant of the key.
   IF v_keeps_ended THEN RETURN 'ok'; END IF;
-  -- Frozen segments and archives are read-only, so a record in one has to be forgotten instead.
+  -- Frozen segments and archives are read-only, so forget_here hides a record in one instead
+  -- (forgets.sql).
   IF EXISTS (SELECT FROM dedup.segments s WHERE s.state IN ('frozen', 'cold'))
     OR EXISTS (SELECT FROM dedup.archives a WHERE a.state = 'live')
   THEN

@@ -1,12 +1,13 @@
--- Writes the journal of a fallback home: a home that decides keys in place of their own home (p_for).
--- The table dedup.journal has an entry for each grant (`first` verdict) that p_for has not received yet.
--- decide.sql, delivery.sql and operators' actions call these functions to add entries and change them.
--- A dedup.fact is a decoded record, and a claim is open while it is running or in doubt.
+-- Writes the journal of a fallback home: a home that decides keys in place of their own home
+-- (p_for). The table dedup.journal has an entry for each grant (`first` verdict) that p_for has not
+-- received yet. decide.sql, delivery.sql and operators' actions call these functions to add entries
+-- and change them. A dedup.fact is a decoded record, and a claim is open while it is running or in
+-- doubt.
 --
 -- An entry has one of these states:
 --   deferred     id < 0   An open claim of an `eventual` topic. It is delivered once it has ended.
 --   queued       id > 0   It waits for delivery, in the order of its id.
---   in delivery  moving   It is still queued, but the key's home may have it, so it must not change.
+--   in delivery  moving   Still queued, but the key's home may have it, so it must not change.
 
 CREATE OR REPLACE FUNCTION dedup.is_deferred(p_entry dedup.journal) RETURNS boolean
   LANGUAGE sql IMMUTABLE AS $$ SELECT p_entry.id < 0 $$;
@@ -25,8 +26,8 @@ CREATE OR REPLACE FUNCTION dedup.new_deferred_id() RETURNS bigint LANGUAGE sql A
 
 -- Adds an entry for each grant in p_facts, which has a record or null for each request. p_eventual
 -- names the topics with `consistency: eventual`, which this home always decides for p_for. An entry
--- copies the generations of its topic and group, which count their bulk forgets, so that p_for can
--- tell if it was forgotten since.
+-- copies the generations of its topic and group, which count how often an operator has deleted all
+-- their keys, so that p_for can tell if the entry was deleted since.
 CREATE OR REPLACE FUNCTION dedup.journal_grants(p_for text, p_topics text[], p_eventual text[],
     p_requests dedup.request[], p_facts dedup.fact[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -51,6 +52,7 @@ BEGIN
                         FROM dedup.text_of(decided.digest, decided.fence, decided.meta) texts) END
       FROM unnest(p_facts) WITH ORDINALITY decided
      CROSS JOIN LATERAL (SELECT (p_requests[decided.ordinality]).*) req
+     -- OFFSET 0 keeps this an index probe per entry, instead of a join.
      CROSS JOIN LATERAL (SELECT * FROM dedup.topics t WHERE t.name = p_topics[req.topic] OFFSET 0) t
      WHERE decided.kind = dedup.kind_granted();
 END $$;
@@ -75,9 +77,9 @@ BEGIN
    WHERE j.digest = p_record.digest AND j.fence = p_record.fence;
 END $$;
 
--- Copies the outcome of a completion, release or extension to the claim's entry, and queues a deferred
--- entry whose claim has now ended. The operation not_started restores the previous attempt's owner and
--- note, which are kept in `replaced`.
+-- Copies the outcome of a completion, release or extension to the claim's entry, and queues a
+-- deferred entry whose claim has now ended. The operation not_started restores the previous
+-- attempt's owner and note, which are kept in `replaced`.
 CREATE OR REPLACE FUNCTION dedup.journal_finish(p_operation text, p_request dedup.finish_item,
     p_outcome dedup.finish_row) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -95,8 +97,8 @@ BEGIN
    WHERE j.digest = p_request.digest AND j.fence = p_outcome.fence;
 END $$;
 
--- Locks a key's entries before an operator ends its claim. Reports the key as busy if an entry is in
--- delivery, because that claim must be ended in the key's home.
+-- Locks a key's entries before an operator ends its claim. Reports the key as busy if an entry is
+-- in delivery, because that claim must be ended in the key's home.
 CREATE OR REPLACE FUNCTION dedup.lock_entries(p_digest uuid) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   PERFORM FROM dedup.journal j WHERE j.digest = p_digest FOR UPDATE;
@@ -104,8 +106,8 @@ BEGIN
      FROM dedup.journal j WHERE j.digest = p_digest AND dedup.is_in_delivery(j);
 END $$;
 
--- Updates the entries of claims that an operator has ended, to their new records p_facts. An entry may
--- already have been sent under its old id, so it is queued again under a new one.
+-- Updates the entries of claims that an operator has ended, to their new records p_facts. An entry
+-- may already have been sent under its old id, so it is queued again under a new one.
 CREATE OR REPLACE FUNCTION dedup.journal_operator_actions(p_old_fences bigint[], p_facts dedup.fact[])
   RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -146,6 +148,8 @@ BEGIN
   END LOOP;
   PERFORM dedup.lock_and_index_claims(v_digests);
   -- A separate statement sees the claims that were ended or extended while the one above waited.
+  -- Here and below, dedup.unindexed makes the planner find entries by digest, not by the index of
+  -- deferred ones.
   UPDATE dedup.journal j SET id = dedup.new_queued_id(), meta = dedup.released_meta(j.meta)
     FROM unnest(v_digests, v_fences) abandoned(digest, fence)
    WHERE j.digest = abandoned.digest AND j.fence = abandoned.fence
@@ -155,9 +159,9 @@ BEGIN
                         AND c.fence = abandoned.fence AND dedup.is_open(c.meta));
 END $$;
 
--- Queues the deferred claims that should wait no longer, at most 1,000 per topic: those whose topic is
--- no longer `eventual`, and those whose lease expired over a minute ago. The latter are released, so a
--- later completion gets lease-lost.
+-- Queues the deferred claims that should wait no longer, at most 1,000 per topic: those whose topic
+-- is no longer `eventual`, and those whose lease expired over a minute ago. The latter are
+-- released, so a later completion gets lease-lost.
 CREATE OR REPLACE FUNCTION dedup.queue_deferred(p_for text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   v_before   bigint := dedup.now_ms() - 60000;
@@ -165,6 +169,7 @@ DECLARE
   v_topic    text := '';
 BEGIN
   LOOP
+    -- Finds the next topic without reading all entries.
     SELECT j.topic INTO v_topic FROM dedup.journal j
      WHERE j.for_home = p_for AND dedup.is_deferred(j) AND j.topic > v_topic
      ORDER BY j.topic LIMIT 1;
@@ -182,7 +187,8 @@ BEGIN
   END LOOP;
 END $$;
 
--- Marks entries as in delivery. An ended grant of an `eventual` topic never changes, so it needs no mark.
+-- Marks entries as in delivery. An ended grant of an `eventual` topic never changes, so it needs no
+-- mark.
 CREATE OR REPLACE FUNCTION dedup.mark_in_delivery(p_for text, p_ids bigint[]) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE

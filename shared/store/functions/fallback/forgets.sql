@@ -1,7 +1,8 @@
--- Forgets keys in a fallback home, which has granted them in place of their own home. Instances call
--- these functions when an operator forgets a key, and to replay the forgets of the key's own home from
--- its forget log (dedup.forget_log). A forget also deletes the key's entries from the journal, the queue
--- of grants that the fallback home has yet to deliver (entries.sql). A digest is the hash of a key.
+-- Forgets keys (deletes them, so that they can be accepted again) in a fallback home, which has
+-- granted them (returned `first`) in place of their own home. Instances call these functions when
+-- an operator forgets a key, and to replay the forgets of the key's own home from its forget log
+-- (dedup.forget_log). A forget also deletes the key's entries from the journal, the queue of grants
+-- that the fallback home has yet to deliver (entries.sql). A digest is the hash of a key.
 
 -- Returns those of p_digests that have a row in dedup.claims, or may be in an archive of old keys.
 CREATE OR REPLACE FUNCTION dedup.stored_keys(p_digests uuid[]) RETURNS uuid[]
@@ -25,9 +26,10 @@ BEGIN
   RETURN v_forget.removed;
 END $$;
 
--- Applies an operator's forget of another home's key here, before that home gets the forget. Returns
--- `removed` if the key had a record, `ok` if it had none, `busy` if its entry is in delivery, wrong-home,
--- or a result of forget_obstacle (admin/forget.sql), which also explains p_fence and p_force.
+-- Applies an operator's forget of another home's key here, before that home gets the forget.
+-- Returns `removed` if the key had a record, `ok` if it had none, `busy` if its entry is in
+-- delivery, wrong-home, or a result of forget_obstacle (admin/forget.sql), which also explains
+-- p_fence and p_force.
 CREATE OR REPLACE FUNCTION dedup.journal_forget_v1(p_home uuid, p_secret bytea, p_digest uuid,
     p_actor text, p_topic text, p_group text, p_reason text, p_fence bigint DEFAULT NULL,
     p_force boolean DEFAULT true) RETURNS text
@@ -61,11 +63,11 @@ BEGIN
   RETURN 'removed';
 END $$;
 
--- Applies a page of the forget log of the home p_for: forgets each key in p_digest, unless it was granted
--- here after its time in p_at. The page starts after p_from_pos and ends at p_pos. A position is valid
--- only within one incarnation of p_for, which lasts until its next failover or restore.
--- Does nothing unless this home has followed the log up to exactly the page's start, because a page that
--- another task has applied in part may be out of date (see forgotten_v2).
+-- Applies a page of the forget log of the home p_for: forgets each key in p_digest, unless it was
+-- granted here after its time in p_at. The page starts after p_from_pos and ends at p_pos. A
+-- position is valid only within one incarnation of p_for, which lasts until its next failover or
+-- restore. Does nothing unless this home has followed the log up to exactly the page's start,
+-- because a page that another task has applied in part may be out of date (see forgotten_v2).
 CREATE OR REPLACE FUNCTION dedup.follow_forgets_v2(p_home uuid, p_secret bytea, p_for text,
     p_incarnation int, p_pos bigint, p_digest uuid[], p_at bigint[], p_from_incarnation int,
     p_from_pos bigint) RETURNS text

@@ -13,8 +13,8 @@
 -- If a record in this home was created from such a grant, that grant is the record's origin. Its
 -- row in dedup.taken is then marked with origin_until_ms > 0, the time until which it must be kept.
 
--- Returns the time before which all grants of fallback homes have arrived. Homes that stay silent for
--- a week are not waited for, because the rows of that time may be archived or dropped by then.
+-- Returns the time before which all grants of fallback homes have arrived. Homes that stay silent
+-- for a week are not waited for, because the rows of that time may be archived or dropped by then.
 CREATE OR REPLACE FUNCTION dedup.reconciled_until() RETURNS bigint LANGUAGE sql VOLATILE AS $$
   SELECT least(
     greatest((SELECT r.until_ms FROM dedup.reconciled r), dedup.now_ms() - 604800000),
@@ -71,9 +71,10 @@ CREATE OR REPLACE FUNCTION dedup.grant_behind(p_record dedup.fact, p_rules int, 
          dedup.exclusive_until(p_record.meta, coalesce(origin.expires_ms, p_record.expires),
                                p_record.ends, p_rules),
          p_record.fingerprint, NULL::text AS topic, NULL::text AS grp, NULL::text AS key
-    FROM (SELECT) one
+    FROM (SELECT) one   -- yields a row even if there is no origin
     -- Match by first_seen, because operators change a record's fence. Stored times may be a second
-    -- early. An archived record (fence 0) was first seen at some time between first_seen and ends.
+    -- early, hence the margin of 2000 ms. An archived record (fence 0) was first seen at some time
+    -- between first_seen and ends. Rows from earlier releases have no first_seen_ms.
     LEFT JOIN (
       SELECT * FROM dedup.taken arrived
        WHERE arrived.digest = p_record.digest
@@ -96,8 +97,9 @@ BEGIN
   RETURN (SELECT source_grant FROM dedup.grant_behind(p_record, p_rules, v_owner) source_grant);
 END $$;
 
--- Unmarks the origins of records that were replaced or removed. Their rows stay for at most 30 days,
--- the longest dedup.entry_retention_ms, so that an entry that is sent again is still recognised.
+-- Unmarks the origins of records that were replaced or removed. Their rows stay for at most 30
+-- days, the longest dedup.entry_retention_ms, so that an entry that is sent again is still
+-- recognised.
 CREATE OR REPLACE FUNCTION dedup.clear_origins(p_digests uuid[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   UPDATE dedup.taken t SET
@@ -106,8 +108,8 @@ BEGIN
    WHERE t.digest = ANY (p_digests) AND t.origin_until_ms > 0;
 END $$;
 
--- Keeps the grant of a record that is being replaced, until no journal can hold one that overlaps it.
--- This applies to every topic: an unreachable home may already have a new `consistency` for it.
+-- Keeps the grant of a record that is being replaced, until no journal can hold one that overlaps
+-- it. This applies to every topic: an unreachable home may already have a new `consistency` for it.
 CREATE OR REPLACE FUNCTION dedup.retire_grant(p_grant dedup.past_grants) RETURNS void
   LANGUAGE plpgsql AS $$
 BEGIN
@@ -166,6 +168,8 @@ CREATE OR REPLACE FUNCTION dedup.store_conflicts_of_regrants(p_topics dedup.topi
 BEGIN
   PERFORM FROM dedup.past_grants past WHERE past.until_ms > p_facts[1].at_ms LIMIT 1;
   IF NOT FOUND THEN RETURN; END IF;
+  -- Only a grant that lost in reconciliation has its topic set. OFFSET 0 and dedup.unindexed keep
+  -- the lookup one probe of the index on digest per key.
   PERFORM dedup.store_conflict(dedup.grant_of(regrant.rec, p_topics[(regrant.req).topic].rules),
                               overlapping.lost)
      FROM (SELECT unnest(p_requests) AS req, unnest(p_facts) AS rec) regrant,

@@ -1,6 +1,6 @@
 -- Finds and removes leftover copies: records that `dedup reshard` left in a home that does not own
 -- them. It leaves them because most records store only a hash of their key, which does not reveal
--- their shard. The owning home may have changed or forgotten the originals since, so decisions on
+-- their shard. The owning home may have changed or deleted the originals since, so decisions on
 -- that home's behalf (decide.sql) and operators' lookups and lists must not trust a copy. A row of
 -- dedup.moves describes one reshard's transfer of keys from a source home to the new homes.
 
@@ -27,6 +27,7 @@ BEGIN
       SELECT warm.digest FROM dedup.segment_rows(v_context, p_digests) warm
        WHERE warm.first_seen <= v_copied_until AND NOT dedup.is_reservation(warm.fence)
       UNION
+      -- Searching as of time 0 includes expired records.
       SELECT archived.digest FROM dedup.archived_facts(p_digests, v_context.archives, 0) archived
        WHERE archived.ends <= v_copied_until) candidate
      WHERE NOT EXISTS (SELECT FROM dedup.journal j WHERE j.digest = candidate.digest)
@@ -35,7 +36,8 @@ BEGIN
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.leftover_copies_v1(text, uuid[]) TO dedup_service;
 
--- Removes leftover copies before this home decides their keys as a fallback.
+-- Removes leftover copies before this home decides their keys as a fallback. forget_here deletes a
+-- key in this home only.
 CREATE OR REPLACE FUNCTION dedup.remove_leftover_copies(p_for text, p_digests uuid[]) RETURNS void
   LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 BEGIN

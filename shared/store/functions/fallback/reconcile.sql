@@ -9,17 +9,21 @@
 -- archives. The row type dedup.past_grants describes any grant, and that table keeps the ones that
 -- were replaced or lost a conflict. A record's origin is the other home's grant from which it was
 -- created. grants.sql has the details.
+--
+-- A forget is an operator's deletion of a key, group or topic, which a late entry must not undo.
+-- dedup.unindexed keeps the planner off a condition's index, so that it looks rows up by digest.
 
--- How long to recognise an entry that is sent again, and to accept its claim token, in ms: 30 days if
--- it is not done or has a conflict, and otherwise an hour in an `eventual` topic or a day in others.
+-- How long to recognise an entry that is sent again, and to accept its claim token, in ms: 30 days
+-- if it is not done or has a conflict, and otherwise an hour in an `eventual` topic or a day in
+-- others.
 CREATE OR REPLACE FUNCTION dedup.entry_retention_ms(meta int, conflict bigint, rules int)
   RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
   SELECT CASE WHEN NOT dedup.is_done(meta) OR conflict IS NOT NULL THEN 2592000000
               WHEN dedup.is_eventual(rules) THEN 3600000
               ELSE 86400000 END $$;
 
--- Whether an entry has been reconciled. The fence alone does not identify it, because a home that was
--- restored from a backup can reuse a fence.
+-- Whether an entry has been reconciled. The fence alone does not identify it, because a home that
+-- was restored from a backup can reuse a fence.
 CREATE OR REPLACE FUNCTION dedup.is_taken(p_from text, p_entry dedup.journal) RETURNS boolean
   LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -35,9 +39,9 @@ CREATE OR REPLACE FUNCTION dedup.grant_of_entry(p_from text, p_entry dedup.journ
     dedup.exclusive_until(p_entry.meta, p_entry.expires_ms, p_entry.ends_ms, p_rules),
     p_entry.fingerprint, p_entry.topic, p_entry.grp, p_entry.key $$;
 
--- Whether the incoming record replaces the existing one. The record that restricts new requests more
--- wins (see dedup.strength), and the existing one wins a tie. But if both leave the key free (strength
--- 1), the later one wins, because it has the current attempt.
+-- Whether the incoming record replaces the existing one. The record that restricts new requests
+-- more wins (see dedup.strength), and the existing one wins a tie. But if both leave the key free
+-- (strength 1), the later one wins, because it has the current attempt.
 CREATE OR REPLACE FUNCTION dedup.is_stronger(p_incoming dedup.fact, p_existing dedup.fact, p_rules int)
   RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
@@ -51,8 +55,9 @@ BEGIN
          AND p_incoming.first_seen >= p_existing.first_seen;
 END $$;
 
--- Whether two grants count as one, because retries of one request reached two homes. Either token may
--- then finish the claim. A release ends a grant, and two fences of one home are always two grants.
+-- Whether two grants count as one, because retries of one request reached two homes. Either token
+-- may then finish the claim. A release ends a grant, and two fences of one home are always two
+-- grants.
 CREATE OR REPLACE FUNCTION dedup.is_one_grant(incoming dedup.past_grants, existing dedup.past_grants,
     p_home_fence bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -64,8 +69,8 @@ BEGIN
                       AND t.decided_in = incoming.decided_in AND t.home_fence = p_home_fence);
 END $$;
 
--- Returns the winning record. Unless it is done or the loser has expired, it gets the higher attempt
--- number of the two and, if they are one grant, the later lease.
+-- Returns the winning record. Unless it is done or the loser has expired, it gets the higher
+-- attempt number of the two and, if they are one grant, the later lease.
 CREATE OR REPLACE FUNCTION dedup.merged_record(winner dedup.fact, loser dedup.fact,
     p_one_grant boolean, p_now bigint) RETURNS dedup.fact LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
@@ -106,8 +111,8 @@ CREATE OR REPLACE FUNCTION dedup.is_copy_of_archived(p_request_hash bigint, p_fi
   SELECT p_request_hash = dedup.request_of_archived(p_archived)
      AND p_first_seen BETWEEN p_archived.first_seen AND p_archived.ends $$;
 
--- Stores a conflict with a record in p_archive that was live when p_incoming was granted and has expired
--- since, so that the ordinary lookup misses it. Returns the conflict's id, or null.
+-- Stores a conflict with a record in p_archive that was live when p_incoming was granted and has
+-- expired since, so that the ordinary lookup misses it. Returns the conflict's id, or null.
 CREATE OR REPLACE FUNCTION dedup.store_archived_conflict(p_context dedup.context,
     p_incoming dedup.past_grants, p_archive int, p_rules int) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
@@ -128,8 +133,9 @@ BEGIN
   RETURN dedup.store_conflict(p_incoming, dedup.grant_of(v_archived, p_rules));
 END $$;
 
--- Returns the record to compare an entry with. An expired row can remain beside a live archived record,
--- for example after an import. It would block the key's next row, so it is moved to dedup.past_grants.
+-- Returns the record to compare an entry with. An expired row can remain beside a live archived
+-- record, for example after an import. It would block the key's next row, so it is moved to
+-- dedup.past_grants.
 CREATE OR REPLACE FUNCTION dedup.record_to_reconcile(p_context dedup.context, p_digest uuid,
     p_rules int) RETURNS dedup.found_record LANGUAGE plpgsql AS $$
 DECLARE
@@ -169,8 +175,8 @@ BEGIN
      WHERE jsonb_typeof(item.result) = 'object';
 END $$;
 
--- Stores the texts of an entry that has replaced p_old_record. A done key has texts only if its topic
--- always keeps keys. For a running claim, `replaced` describes the previous attempt.
+-- Stores the texts of an entry that has replaced p_old_record. A done key has texts only if its
+-- topic always keeps keys. For a running claim, `replaced` describes the previous attempt.
 CREATE OR REPLACE FUNCTION dedup.store_entry_text(p_entry dedup.journal, p_grant dedup.past_grants,
     p_fence bigint, p_topic int, p_keep_key text, p_old_record dedup.fact, p_one_grant boolean)
   RETURNS void LANGUAGE plpgsql AS $$
@@ -188,8 +194,9 @@ BEGIN
    WHERE texts.digest = p_entry.digest AND dedup.is_running(p_entry.meta);
 END $$;
 
--- Stores the conflicts of an incoming grant with the past grants of its key, and returns the highest id
--- or null. p_existing is the grant of the key's current record, which the caller compares itself.
+-- Stores the conflicts of an incoming grant with the past grants of its key, and returns the
+-- highest id or null. p_existing is the grant of the key's current record, which the caller
+-- compares itself.
 CREATE OR REPLACE FUNCTION dedup.store_past_conflicts(p_incoming dedup.past_grants,
     p_existing dedup.past_grants) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
@@ -215,9 +222,10 @@ BEGIN
       p_grant.first_seen_ms, p_grant.expires_ms);
 END $$;
 
--- Reconciles one entry with whatever this home knows of its key. Raises lock_not_available if another
--- transaction changes the key meanwhile. A held record is one that the policy `hold` keeps in doubt. It
--- is compared as if it never expired, but is written with its stored expiry (claims/holds.sql).
+-- Reconciles one entry with whatever this home knows of its key. Raises lock_not_available if
+-- another transaction changes the key meanwhile. A held record is one that the policy `hold` keeps
+-- in doubt. It is compared as if it never expired, but is written with its stored expiry
+-- (claims/holds.sql).
 CREATE OR REPLACE FUNCTION dedup.reconcile_entry(p_context dedup.context, p_from text,
     p_entry dedup.journal, p_result jsonb, p_topic int, p_keep_key text)
   RETURNS void LANGUAGE plpgsql AS $$
@@ -225,6 +233,7 @@ DECLARE
   v_topic          dedup.topics :=
     (SELECT topic_row FROM dedup.topics topic_row WHERE topic_row.topic_id = p_topic);
   v_rules          int := v_topic.rules;
+  -- Read before the lookup, so that insert_copy can detect a concurrent grant of the key.
   v_reservation    bigint := dedup.reservation_of(p_entry.digest);
   v_incoming_grant dedup.past_grants := dedup.grant_of_entry(p_from, p_entry, v_rules);
   v_existing_grant dedup.past_grants;
@@ -248,7 +257,8 @@ BEGIN
   END IF;
   v_new_record := dedup.entry_fact(p_entry, p_entry.fence, p_context.now_ms);
   v_entry_record := v_new_record;
-  -- A held grant has excluded other owners until now, even if the other home's clock is ahead.
+  -- A held grant has excluded other owners until now, even if the other home's clock is ahead. The
+  -- `+ 1` makes it overlap the other grant.
   IF dedup.is_held(p_entry.meta, p_entry.expires_ms, p_entry.ends_ms, p_context.now_ms, v_rules,
                    v_topic.hold_from_ms) THEN
     v_entry_record.expires := dedup.forever();
@@ -277,7 +287,7 @@ BEGIN
   SELECT max(dedup.store_archived_conflict(p_context, v_incoming_grant, archive_id, v_rules))
     INTO v_conflict FROM unnest(p_context.archives) archive_id;
 
-  -- 2. Write it. It keeps its fence, if it has one, unless a different grant has won.
+  -- 2. Write it. It keeps its fence, unless it was archived (fence 0) or a different grant has won.
   IF v_entry_wins OR v_new_record IS DISTINCT FROM v_old_record THEN
     v_new_record.fence := CASE
       WHEN v_old_record.fence > 0 AND (v_one_grant OR NOT v_entry_wins) THEN v_old_record.fence
@@ -285,7 +295,7 @@ BEGIN
     -- An archived winner becomes a row again, which needs the fields that an archive does not keep.
     IF v_old_record.kind = dedup.kind_archived() AND NOT v_entry_wins THEN
       v_new_record.request_hash := dedup.request_of_archived(v_old_record);
-      v_new_record.first_seen := v_existing_grant.first_seen_ms;   -- grant_of finds its origin by this
+      v_new_record.first_seen := v_existing_grant.first_seen_ms;   -- leads to its origin
       v_new_record.meta := dedup.with_attempt(v_new_record.meta, 1);
     END IF;
     PERFORM dedup.remove_found(v_found);
@@ -323,8 +333,9 @@ BEGIN
   END IF;
 END $$;
 
--- Returns the positions of the entries that cannot conflict and can simply be inserted: they are neither
--- expired nor forgotten, their key occurs once in p_entries, and this home has no trace of it.
+-- Returns the positions of the entries that cannot conflict and can simply be inserted: they are
+-- neither expired nor forgotten, their key occurs once in p_entries, and this home has no trace of
+-- it.
 CREATE OR REPLACE FUNCTION dedup.new_key_entries(p_context dedup.context, p_from text,
     p_entries dedup.journal[], p_topics int[]) RETURNS int[] LANGUAGE plpgsql AS $$
 DECLARE
@@ -349,8 +360,8 @@ BEGIN
      ORDER BY item.pos);
 END $$;
 
--- The fast path for the common case: reconciles all new_key_entries in a few statements. Returns the
--- positions of the entries that it has reconciled. The others need reconcile_entry.
+-- The fast path for the common case: reconciles all new_key_entries in a few statements. Returns
+-- the positions of the entries that it has reconciled. The others need reconcile_entry.
 CREATE OR REPLACE FUNCTION dedup.reconcile_new_keys(p_context dedup.context, p_from text,
     p_entries dedup.journal[], p_results jsonb[], p_topics int[], p_keep_key text[])
   RETURNS int[] LANGUAGE plpgsql AS $$
@@ -368,6 +379,7 @@ BEGIN
   v_inserted := ARRAY(SELECT dedup.insert_copies(p_context, ARRAY(
     SELECT v_records[pos] FROM unnest(v_items) pos ORDER BY v_records[pos].digest)));
   -- Continue only with the inserted keys: another transaction may have granted one meanwhile.
+  -- `IS TRUE` keeps the planner from turning IN into a join.
   v_items := ARRAY(SELECT pos FROM unnest(v_items) pos
                     WHERE v_records[pos].digest IN (SELECT unnest(v_inserted)) IS TRUE);
 
@@ -394,10 +406,11 @@ BEGIN
   RETURN v_items;
 END $$;
 
--- Returns the topic id and keep_key setting of each entry, and in `ready` how many leading entries can
--- be reconciled now. An entry waits while this home's copy of its topic is missing, is being changed, or
--- has missed a bulk forget that the sender has seen (each one raises the topic's or group's generation).
--- The topic id is 0 if the entry was forgotten since its grant: by topic, group, key or forget job.
+-- Returns the topic id and keep_key setting of each entry, and in `ready` how many leading entries
+-- can be reconciled now. An entry waits while this home's copy of its topic is missing, is being
+-- changed (a negative revision), or has missed a bulk forget that the sender has seen (each one
+-- raises the topic's or group's generation). The topic id is 0 if the entry was forgotten since its
+-- grant: by topic, group, key or forget job.
 CREATE OR REPLACE FUNCTION dedup.entry_topics(p_entries dedup.journal[], OUT topics int[],
     OUT keep text[], OUT ready int) LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -424,8 +437,8 @@ BEGIN
 END $$;
 
 -- Reconciles a page of the journal of the home p_from, given as JSON entries, oldest first.
--- done: the positions, from 1, of the entries that were reconciled or dropped as forgotten. The others
--- wait for a lock or for their topic (see entry_topics), and must be sent again.
+-- done: the positions, from 1, of the entries that were reconciled or dropped as forgotten. The
+-- others wait for a lock or for their topic (see entry_topics), and must be sent again.
 -- status: ok, wrong-home, or `later` if the first entry waits for its topic.
 CREATE OR REPLACE FUNCTION dedup.take_in_v1(p_home uuid, p_secret bytea, p_from text,
     p_entries text[], OUT status text, OUT done int[])
@@ -441,6 +454,7 @@ DECLARE
   v_ready    int;
   v_item     int;
 BEGIN
+  -- Wait longer for another delivery than for a locked key.
   PERFORM set_config('lock_timeout', '2s', true);
   PERFORM dedup.lock_reconciliation();
   PERFORM set_config('lock_timeout', '25ms', true);
@@ -487,9 +501,9 @@ BEGIN
     GROUP BY v_topics[entry.ordinality];
 END $$;
 
--- Returns what became of the grant with p_fence that the fallback home p_in made, so that an instance
--- can finish that claim here. known: whether it has been reconciled. fence: its fence in this home, or
--- null if it lost to another grant. conflict: the id of its conflict, if any.
+-- Returns what became of the grant with p_fence that the fallback home p_in made, so that an
+-- instance can finish that claim here. known: whether it has been reconciled. fence: its fence in
+-- this home, or null if it lost to another grant. conflict: the id of its conflict, if any.
 CREATE OR REPLACE FUNCTION dedup.taken_v1(p_home uuid, p_secret bytea, p_digest uuid, p_in text,
     p_fence bigint, OUT status text, OUT known boolean, OUT fence bigint, OUT conflict bigint)
   LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

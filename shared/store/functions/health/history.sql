@@ -14,9 +14,9 @@ CREATE OR REPLACE FUNCTION dedup.server_name() RETURNS text LANGUAGE sql STABLE 
   SELECT format('%s:%s/%s', coalesce(host(inet_server_addr()), 'localhost'),
                 current_setting('port'), current_database()) $$;
 
--- Returns the JSON list of runs after a write that has changed p_old to p_new. It starts a run after
--- a restart, restore or new epoch, and notes the latest checkpoint in the last run. It keeps the last
--- four runs, as the ownership map (admin/ownership.sql) does.
+-- Returns the JSON list of runs after a write that has changed p_old to p_new. It starts a run
+-- after a restart, restore or new epoch, and notes the latest checkpoint in the last run. It keeps
+-- the last four runs, as the ownership map (admin/ownership.sql) does.
 CREATE OR REPLACE FUNCTION dedup.updated_runs(p_old dedup.ownership, p_new dedup.ownership)
   RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
@@ -25,6 +25,7 @@ DECLARE
 BEGIN
   IF p_old.run_opened_as IS DISTINCT FROM dedup.opened_as()
     OR (v_runs -> -1 ->> 'epoch')::int <> v_epoch THEN
+    -- `- 0` removes the first element, which is the oldest run.
     v_runs := CASE WHEN jsonb_array_length(v_runs) < 4 THEN v_runs ELSE v_runs - 0 END
       || jsonb_build_object(
         'opened_ms', greatest(dedup.now_ms(), (v_runs -> -1 ->> 'opened_ms')::bigint + 1),
@@ -67,16 +68,18 @@ CREATE OR REPLACE FUNCTION dedup.check_last_write_v1(p_digest uuid, p_fence bigi
 DECLARE
   v_locked boolean := dedup.lock_layout();
 BEGIN
-  PERFORM set_config('synchronous_commit', 'local', true);
+  PERFORM set_config('synchronous_commit', 'local', true);   -- do not wait for a standby
   PERFORM dedup.record_loss(dedup.opened_with_ms(o), 0)
      FROM dedup.ownership o, dedup.home h, dedup.layout_summary summary
     WHERE h.epoch = p_incarnation / 2048 AND p_expires_ms > dedup.now_ms()
       -- The server was restarted, promoted or restored after the write.
       AND (o.run_opened_as IS DISTINCT FROM dedup.opened_as()
            OR (o.runs -> -1 ->> 'opened_ms')::bigint > p_at_ms)
-      -- An older write may have been forgotten without a trace: the forget log covers at least an hour.
+      -- An operator may have deleted the key. dedup.forget_log shows that for at least an hour, so
+      -- an older write proves nothing.
       AND p_at_ms > dedup.now_ms() - 3600000
-      -- The write is missing, and its key was neither granted again, forgotten nor archived.
+      -- The write is missing, and its key was neither accepted again (a higher fence), deleted nor
+      -- archived. `>=` on the booleans means that a completion must still be done.
       AND NOT EXISTS (SELECT FROM dedup.claims claim
                        WHERE claim.digest = p_digest
                          AND (claim.fence > p_fence

@@ -3,12 +3,13 @@
 -- the schema (schema.sql).
 --
 -- Rows are also deleted on purpose, but a DELETE keeps the table's file. A table has therefore lost
--- its rows if its file has changed, and neither its sample nor any other row from that time is left.
--- The loss is recorded for operators (history.sql).
+-- its rows if its file has changed, and neither its sample nor any other row from that time is
+-- left. The loss is recorded for operators (history.sql).
 
--- Lists the tables that hold keys. `segment` is null unless the table is a partition of
--- dedup.claims, and is_open marks the one that receives new keys. `files` identifies the table's
--- file, and changes with a TRUNCATE, rewrite or restore.
+-- Lists the tables that hold keys, including the archives, their blocks of keys, and the entities
+-- of state machines. `segment` is null unless the table is a partition of dedup.claims, and is_open
+-- marks the one that receives new keys. `files` identifies the table's file, and changes with a
+-- TRUNCATE, rewrite or restore.
 CREATE OR REPLACE FUNCTION dedup.sampled_tables()
   RETURNS TABLE (relation text, segment int, is_open boolean, files text) LANGUAGE sql STABLE AS $$
   SELECT listed.*,
@@ -19,8 +20,8 @@ CREATE OR REPLACE FUNCTION dedup.sampled_tables()
           UNION ALL
           SELECT unnest('{archives,blocks,entities}'::text[]), NULL, false) listed(relation) $$;
 
--- Whether the sampled row still exists. The sample's `digest` holds the uuid that identifies a row of
--- that table.
+-- Whether the sampled row still exists. The sample's `digest` holds the uuid that identifies a row
+-- of that table.
 CREATE OR REPLACE FUNCTION dedup.has_sampled_row(p_sample dedup.sampled_rows, p_segment int)
   RETURNS boolean LANGUAGE plpgsql STABLE SET enable_seqscan = off SET jit = off AS $$
 BEGIN
@@ -41,7 +42,8 @@ BEGIN
                     AND c.digest = p_sample.digest AND c.fence = p_sample.fence);
 END $$;
 
--- Whether other rows show that the sampled one was deleted on purpose, just before a dump or a rewrite.
+-- Whether other rows show that the sampled one was deleted on purpose, just before a dump or a
+-- rewrite.
 CREATE OR REPLACE FUNCTION dedup.has_surviving_rows(p_sample dedup.sampled_rows, p_segment int)
   RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -79,6 +81,7 @@ BEGIN
                           WHERE candidate.archive_id = a.archive_id LIMIT 1) block
      WHERE a.state = 'live' LIMIT 1;
   ELSE
+    -- Prefer a done row, but read only 100. Reservations are placeholders (janitor/rotate.sql).
     SELECT chosen.digest, chosen.fence INTO digest, fence
       FROM (SELECT candidate.* FROM dedup.claims candidate
              WHERE candidate.segment_id = p_segment AND NOT dedup.is_reservation(candidate.fence)
@@ -99,14 +102,15 @@ BEGIN
        THEN NOT (dedup.has_sampled_row(sample, live.segment)
                  OR dedup.has_surviving_rows(sample, live.segment))
      -- The table was empty when it was sampled. An open segment should have rows by now if the home
-     -- has granted keys since, which advances the fence counter.
+     -- has accepted keys since, which raises dedup.fence_counter above the sample's `issued`.
      ELSE live.is_open
        AND sample.issued < coalesce(pg_sequence_last_value('dedup.fence_counter'), 0)
        AND (dedup.choose_sample(live.relation, live.segment)).digest IS NULL END
    ORDER BY 1;
 END $$;
 
--- Records any loss, and replaces the samples that are outdated. The schema must be complete.
+-- Records any loss, as one of unknown extent (0, 0), and replaces the samples that are outdated.
+-- The schema must be complete.
 CREATE OR REPLACE FUNCTION dedup.sample_rows() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   v_table          record;
@@ -129,7 +133,8 @@ BEGIN
     v_may_have_grown := v_old.issued <> v_issued
       AND (v_table.is_open OR v_table.relation = 'entities' AND v_new.digest IS NOT NULL);
     CONTINUE WHEN v_new IS NOT DISTINCT FROM v_old AND NOT v_may_have_grown;
-    -- The table was not locked until it was read. The next check sees a TRUNCATE that came in between.
+    -- The table was not locked until it was read. The next check sees a TRUNCATE that came in
+    -- between.
     CONTINUE WHEN v_table.files <> (SELECT live.files FROM dedup.sampled_tables() live
                                      WHERE live.relation = v_table.relation);
     INSERT INTO dedup.sampled_rows

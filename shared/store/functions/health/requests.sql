@@ -36,9 +36,9 @@ BEGIN
   PERFORM set_config('synchronous_commit', 'off', true);
 END $$;
 
--- Returns the home's problems as the JSON of the Rust type `Diagnosis`. Faults are missing or invalid
--- schema objects, and verdicts depend on the essential ones (schema.sql). dedup.feeds has each
--- instance's latest report, which counts for ten seconds.
+-- Returns the home's problems as the JSON of the Rust type `Diagnosis`. Faults are missing or
+-- invalid schema objects, and verdicts depend on the essential ones (schema.sql). dedup.feeds has
+-- each instance's latest report, which counts for ten seconds.
 CREATE OR REPLACE FUNCTION dedup.diagnosis_v1() RETURNS text LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 BEGIN

@@ -1,10 +1,11 @@
 -- The one list of the indexes, constraints, triggers and partitions that a home must have.
 -- health/schema.sql compares the catalog with it to detect a partial restore, and `dedup recover`
--- recreates missing objects from it. A test compares it with a new home, so a migration that adds an
--- object must add it here.
+-- recreates missing objects from it. A test compares it with a new home, so a migration that adds
+-- an object must add it here.
 
 -- Returns one row per object. `detail` is an index's predicate, a constraint's definition, a
--- trigger's name or a partition's parent. is_essential says that verdicts depend on the object.
+-- trigger's name or a partition's parent. is_essential says that verdicts depend on the object. The
+-- column `one` is the key of a table that has a single row.
 CREATE OR REPLACE FUNCTION dedup.required_objects()
   RETURNS TABLE (relation text, kind text, columns text, detail text, is_essential boolean)
   LANGUAGE sql STABLE AS $$
@@ -32,10 +33,12 @@ CREATE OR REPLACE FUNCTION dedup.required_objects()
   UNION ALL VALUES
     ('import_sources', 'unique key', 'home_id', NULL, true),
     ('topics', 'unique key', 'name', NULL, true),
-    -- The columns are those whose updates fire the trigger; see base/summary.sql.
+    -- The columns are those whose updates fire the trigger. state_changed rebuilds the one row of
+    -- dedup.layout_summary (base/summary.sql).
     ('archives', 'trigger', 'state, filter_id', 'state_changed', true),
     ('floors', 'trigger', NULL, 'state_changed', true),
-    -- Not the timeline: an SQL caller may record it, and must not lock the summary.
+    -- `timeline` is left out: an application's transaction may update it, and must not lock the
+    -- summary's row.
     ('home', 'trigger', 'home_id, secret_id, name, prefixes, shards, epoch, functions',
      'state_changed', true),
     ('layout', 'trigger', NULL, 'state_changed', true),
@@ -47,8 +50,8 @@ CREATE OR REPLACE FUNCTION dedup.required_objects()
     -- database that was made without sequences.
     ('fence_counter', 'sequence value', NULL, NULL, true)
   UNION ALL
-  -- Each segment is a partition of both dedup.claims and dedup.results. A prepared one holds no keys,
-  -- so it is not essential yet. dedup.rotate_begin_v1 checks it before it receives any.
+  -- Each segment is a partition of both dedup.claims and dedup.results. A prepared one holds no
+  -- keys, so it is not essential yet. dedup.rotate_begin_v1 checks it before it receives any.
   SELECT per_segment.parent || '_s' || s.segment_id, per_segment.kind, per_segment.columns,
          per_segment.detail,
          s.state <> 'prepared' AND per_segment.kind IN ('partition', 'unique index')

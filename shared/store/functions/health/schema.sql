@@ -1,7 +1,7 @@
 -- Compares the Postgres catalog with dedup.required_objects, and repairs the differences. A missing
--- or invalid object is called a fault. A partial restore can cause one, and without a unique index a
--- key could be accepted twice. Instances and the janitor call verify_schema_v1 in the background, and
--- only `dedup recover` calls repair_schema_v1 (docs/decisions.md, 29).
+-- or invalid object is called a fault. A partial restore can cause one, and without a unique index
+-- a key could be accepted twice. Instances and the janitor call verify_schema_v1 in the background,
+-- and only `dedup recover` calls repair_schema_v1 (docs/decisions.md, 29).
 
 -- Returns one row: the names of a table's columns with these numbers, separated by commas.
 CREATE OR REPLACE FUNCTION dedup.column_names(p_table oid, p_numbers int2[]) RETURNS SETOF text
@@ -13,7 +13,8 @@ CREATE OR REPLACE FUNCTION dedup.column_names(p_table oid, p_numbers int2[]) RET
 -- Returns the missing and invalid objects, or without p_all only those that verdicts depend on.
 -- `kind` is that of the object, or else `table` or `WAL logging` if its table is missing or
 -- unlogged. It reads pg_class by name, so that the list of partitions (dedup.segments) and their
--- tables come from one snapshot.
+-- tables come from one snapshot. The first OFFSET 0 keeps that an index probe, and the second
+-- evaluates the CASE only once per object.
 CREATE OR REPLACE FUNCTION dedup.schema_faults(p_all boolean)
   RETURNS TABLE (relation text, kind text, columns text, detail text, is_essential boolean)
   LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
@@ -28,7 +29,7 @@ BEGIN
       OFFSET 0) rel ON true
    CROSS JOIN LATERAL (SELECT CASE
       WHEN rel.oid IS NULL THEN 'table'
-      -- A crash would empty the table.
+      -- A crash would empty an unlogged table. The listed ones are unlogged on purpose.
       WHEN rel.relpersistence = 'u'
         AND required.relation
           NOT IN ('confirmed', 'doubt', 'imports', 'reconciled', 'stats_sql_current')
@@ -39,7 +40,9 @@ BEGIN
           SELECT FROM dedup.ownership own WHERE own.issued > dedup.issued_count())
         WHEN 'replica identity' THEN rel.relreplident = 'f'
           OR EXISTS (SELECT FROM pg_index idx WHERE idx.indrelid = rel.oid AND idx.indisreplident)
-        -- Only with ENABLE ALWAYS ('A') does a trigger fire under session_replication_role = replica.
+        -- Only with ENABLE ALWAYS ('A') does a trigger fire under
+        -- `session_replication_role = replica`. The default ('O') is a fault, but an essential one
+        -- only in such a session.
         WHEN 'trigger' THEN EXISTS (
           SELECT FROM pg_trigger trg
            WHERE trg.tgrelid = rel.oid AND trg.tgname = required.detail::name
@@ -74,7 +77,8 @@ BEGIN
     FROM dedup.schema_faults(p_all) fault ORDER BY 1;
 END $$;
 
--- Returns an error message if an object that verdicts depend on is missing or invalid, or else null.
+-- Returns an error message if an object that verdicts depend on is missing or invalid, or else
+-- null.
 CREATE OR REPLACE FUNCTION dedup.schema_problem() RETURNS text LANGUAGE plpgsql STABLE AS $$
 DECLARE
   v_faults text[] := ARRAY(SELECT dedup.describe_faults(false));
@@ -86,16 +90,17 @@ BEGIN
     coalesce((SELECT h.name FROM dedup.home h LIMIT 1), 'NAME'));
 END $$;
 
--- Whether an instance or janitor has found the schema complete since this database was last restarted
--- or restored. The arguments come from dedup.home, and a restore changes its OID or the server's
--- start time. Requests test only this, because reading the catalog is slow.
+-- Whether an instance or janitor has found the schema complete since this database was last
+-- restarted or restored. The arguments come from dedup.home, and a restore changes its OID or the
+-- server's start time. Requests test only this, because reading the catalog is slow.
 CREATE OR REPLACE FUNCTION dedup.is_verified(home_table oid, verified_table oid,
     verified_start timestamptz)
   RETURNS boolean LANGUAGE sql STABLE AS $$
   SELECT verified_table = home_table AND verified_start = pg_postmaster_start_time() $$;
 
 -- Checks the schema and records the result for requests. Returns the problem, or null.
--- SQL callers never record it, because their open transaction would keep dedup.home locked.
+-- Applications that call the SQL functions never record it, because their open transaction would
+-- keep dedup.home locked.
 CREATE OR REPLACE FUNCTION dedup.verify_schema_v1() RETURNS text LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
@@ -126,7 +131,9 @@ BEGIN
 EXCEPTION WHEN lock_not_available OR disk_full OR read_only_sql_transaction THEN NULL;
 END $$;
 
--- Creates the missing triggers, and makes all fire in every session.
+-- Creates the missing triggers, and makes all fire in every session. The WHEN clause of
+-- state_changed is always true. It marks the summary as outdated, so that a commit rebuilds it only
+-- once (base/summary.sql).
 CREATE OR REPLACE FUNCTION dedup.repair_triggers() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   v_fault record;
@@ -153,8 +160,9 @@ BEGIN
 END $$;
 
 -- Deletes repeated rows, so that a unique index can be built. A partition of dedup.claims keeps one
--- row per digest (the key's hash), and other tables lose only exact copies. Returns how many keys
--- were accepted twice, which shows as rows with different fences.
+-- row per digest (the key's hash), preferring done to open to released (row_precedence), and other
+-- tables lose only exact copies. Returns how many keys were accepted twice, which shows as rows
+-- with different fences.
 CREATE OR REPLACE FUNCTION dedup.delete_repeated_rows(p_relation text)
   RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
@@ -196,13 +204,14 @@ BEGIN
   END LOOP;
 END $$;
 
--- Whether the database was restored and has not been complete since, so that any row may be missing.
+-- Whether the database was restored and has not been complete since, so that any row may be
+-- missing.
 CREATE OR REPLACE FUNCTION dedup.is_partly_restored() RETURNS boolean LANGUAGE sql STABLE AS $$
   SELECT EXISTS (SELECT FROM dedup.home h WHERE h.verified_table IS DISTINCT FROM h.tableoid)
      AND dedup.schema_problem() IS NOT NULL $$;
 
--- Repairs every fault, for `dedup recover`. Returns how many keys were accepted twice while a unique
--- index was missing.
+-- Repairs every fault, for `dedup recover`. Returns how many keys were accepted twice while a
+-- unique index was missing.
 CREATE OR REPLACE FUNCTION dedup.repair_schema_v1() RETURNS bigint LANGUAGE plpgsql
   SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $$
 DECLARE
@@ -244,7 +253,7 @@ BEGIN
       v_fault.relation, v_fault.columns, v_fault.detail, substring(v_fault.relation FROM '[0-9]+$'));
   END LOOP;
   PERFORM dedup.set_replica_identities(), dedup.repair_triggers();
-  IF v_is_partial THEN PERFORM dedup.record_loss(0, 0); END IF;
+  IF v_is_partial THEN PERFORM dedup.record_loss(0, 0); END IF;   -- any key may be missing
   PERFORM dedup.sample_rows();
   RETURN v_keys;
 END $$;

@@ -1,10 +1,12 @@
--- Reports what a home needs beside its primary server: a janitor (the maintenance process), synchronous
--- standbys and a WAL archive. Instances call it for the console and the alerts, even while the home is down.
+-- Reports what a home needs beside its primary server: a janitor (the maintenance process),
+-- synchronous standbys and a WAL archive. Instances call it for the console and the alerts, even
+-- while they consider the home down, because a lost standby may be the cause.
 
 -- Returns no row unless this is the primary of the expected home.
 --   standby_names       the setting synchronous_standby_names
---   connected_standbys  the names of the connected replication clients, if that setting is not empty
---   confirmed_ms_ago    the time since a commit last required a standby (base/confirmed.sql), if one ever did
+--   connected_standbys  the names of connected replication clients, if that setting is not empty
+--   confirmed_ms_ago    the time since a commit last required a standby (base/confirmed.sql), if
+--                       one ever did
 CREATE OR REPLACE FUNCTION dedup.server_status_v1(p_home uuid, p_secret bytea)
   RETURNS TABLE (has_janitor boolean, node text, standby_names text, connected_standbys text[],
     confirmed_ms_ago bigint, archives_wal boolean)
@@ -17,7 +19,8 @@ BEGIN
   connected_standbys := '{}';
   -- Some managed servers, which have no such standbys, reject this view.
   IF standby_names <> '' THEN
-    -- A standby that is catching up confirms nothing. Only the role pg_read_all_stats sees that state.
+    -- A standby that is catching up confirms nothing. Only the role pg_read_all_stats sees that
+    -- state.
     connected_standbys := ARRAY(SELECT lower(r.application_name) FROM pg_stat_replication r
                                  WHERE coalesce(r.state, 'streaming') = 'streaming');
   END IF;

@@ -29,9 +29,9 @@ BEGIN
   RETURN v_total;
 END $$;
 
--- Trims the logs of forgotten keys and operator actions, finished jobs and acknowledged conflicts
--- (keys that two homes both accepted). The p_*_ms arguments are retention periods, and p_audit_ms
--- also applies to conflicts.
+-- Trims the logs of keys that operators deleted ("forgot") and of operator actions, finished jobs
+-- and acknowledged conflicts (keys that two homes both accepted). The p_*_ms arguments are
+-- retention periods, and p_audit_ms also applies to conflicts.
 CREATE OR REPLACE FUNCTION dedup.trim_logs_v1(p_forgets_ms bigint, p_audit_ms bigint,
     p_jobs_ms bigint, p_limit int) RETURNS int LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off
@@ -80,9 +80,10 @@ END $$;
 
 -- Trims the rows that detect conflicts with a fallback home, which accepts keys on behalf of their
 -- own home (fallback/grants.sql). dedup.taken has the checks and claims that were received from
--- fallback homes, and dedup.past_grants those of deleted records. Both stay until no undelivered
--- one can overlap them. dedup.moved_open has the claims that this home, as a fallback, delivered
--- while they were still open, and keeps them until their window ends.
+-- fallback homes, and dedup.past_grants those of deleted records. Both stay until reconciled_until,
+-- the time up to which all fallback homes have delivered, has passed their end. dedup.moved_open
+-- has the claims that this home, as a fallback, delivered while they were still open, and keeps
+-- them until their window ends.
 CREATE OR REPLACE FUNCTION dedup.trim_grants_v1(p_limit int) RETURNS int LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
   SET jit = off SET enable_seqscan = off SET enable_bitmapscan = off SET lock_timeout = '200ms' AS $$

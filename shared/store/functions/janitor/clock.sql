@@ -45,10 +45,11 @@ BEGIN
     v_total := v_total + v_rows;
   END LOOP;
 
-  -- Times in the log of forgotten keys never decrease, so every later entry inherits a wrong one.
+  -- Times in the log of keys that operators deleted (the forget log) never decrease, so every later
+  -- entry inherits a wrong one.
   PERFORM FROM dedup.forget_position p WHERE p.at_ms > v_future FOR UPDATE;
   IF NOT FOUND THEN RETURN v_total; END IF;
-  -- Read the clock under the lock, so that no entry gets a time before its forget.
+  -- Read the clock under the lock, so that no entry gets a time before its key was deleted.
   v_now := greatest(v_now, dedup.now_ms());
   UPDATE dedup.forget_position SET at_ms = v_now;
   UPDATE dedup.forget_log l SET at_ms = v_now WHERE l.at_ms > v_now;
@@ -58,7 +59,8 @@ END $$;
 GRANT EXECUTE ON FUNCTION dedup.reset_future_times_v1(bigint) TO dedup_janitor;
 
 -- Returns a value that changes whenever the janitor may have new work other than by the passing of
--- time: after a new key, a forget or a change of topics or segments, and while a job is unfinished.
+-- time: after a key is accepted or deleted, after a change of topics or segments, and while a job
+-- is unfinished.
 CREATE OR REPLACE FUNCTION dedup.activity_v1() RETURNS text LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

@@ -51,6 +51,7 @@ BEGIN
   SELECT s.origin_ms INTO v_origin FROM dedup.segments s
    WHERE s.segment_id = p_segment AND s.state IN ('cold', 'dropped') AND s.settled;
   IF NOT FOUND OR v_table IS NULL THEN RETURN; END IF;
+  -- The first column is the page's last digest: max() does not accept a uuid.
   EXECUTE format(
     'SELECT (array_agg(digest))[count(*)], array_agg(digest) FILTER (WHERE has_ended),
             array_agg(fence) FILTER (WHERE has_ended)
@@ -60,10 +61,10 @@ BEGIN
   locked := dedup.delete_unlocked_texts(v_digests, v_fences);
 END $$;
 
--- A tombstone is a row that hides a forgotten key in a read-only segment or archive. Its `place` is
--- the segment's id or the archive's negated id. After a segment's tables are dropped, this moves
--- its tombstones to its archive, so that the keys stay hidden. It deletes them if the archive has
--- expired too. Returns how many, at most p_limit.
+-- A tombstone is a row that hides a key in a read-only segment or archive, for example after an
+-- operator has deleted it. Its `place` is the segment's id or the archive's negated id. After a
+-- segment's tables are dropped, this moves its tombstones to its archive, so that the keys stay
+-- hidden. It deletes them if the archive has expired too. Returns how many, at most p_limit.
 CREATE OR REPLACE FUNCTION dedup.move_tombstones_v1(p_limit int) RETURNS int LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
   SET enable_seqscan = off SET lock_timeout = '200ms' AS $$
@@ -90,7 +91,7 @@ BEGIN
     SELECT v_total + count(*) INTO v_total FROM deleted;
     EXIT WHEN v_total >= p_limit;
   END LOOP;
-  -- A forget in an archive also writes a tombstone for its segment, even if that is long gone.
+  -- Deleting an archived key also writes a tombstone for its segment, even if that is long gone.
   WITH deleted AS (
     DELETE FROM dedup.tombstones t WHERE t.ctid = ANY (ARRAY(
       SELECT page.ctid FROM dedup.tombstones page

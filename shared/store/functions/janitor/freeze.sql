@@ -5,7 +5,8 @@
 -- A dedup.fact is a decoded record, with absolute times. A row's times are offsets from its
 -- segment's base time (origin_ms): dedup.t_out decodes them, and dedup.t_in encodes them.
 
--- Whether the row has expired and is not held in doubt (claims/holds.sql).
+-- Whether the row has expired. One that `on_failure: hold` keeps in doubt never does
+-- (claims/holds.sql).
 CREATE OR REPLACE FUNCTION dedup.has_row_ended(p_row dedup.claims, p_origin bigint, p_now bigint)
   RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
@@ -14,12 +15,14 @@ BEGIN
      AND NOT dedup.is_held_row(p_row, p_now);
 END $$;
 
--- Cleans up after an unfinished record that has expired, by deleting its key, owner and note, which are
--- stored separately (claims/texts.sql).
+-- Cleans up after an unfinished record that has expired, by deleting its key, owner and note, which
+-- are stored separately (claims/texts.sql).
 --
--- During an outage, another region may have accepted the same key at the same time, and not reported
--- that yet. If so, the claim is saved in dedup.past_grants, so that the conflict can still be detected.
--- The events of state machines are never accepted in another region, so they are skipped.
+-- During an outage, another region may have accepted the same key at the same time, and not
+-- reported that yet. So that this conflict can still be detected, grant_of describes the claim and
+-- retire_grant saves it in dedup.past_grants. That is needless if the claim ended by
+-- reconciled_until, the time up to which the other regions have reported. It is also needless for
+-- events sent to /v1/machines (is_machine), which no other region accepts.
 CREATE OR REPLACE FUNCTION dedup.discard_unfinished(p_record dedup.fact) RETURNS void
   LANGUAGE plpgsql AS $$
 BEGIN
@@ -38,6 +41,7 @@ CREATE OR REPLACE FUNCTION dedup.insert_carried(p_context dedup.context, p_recor
 DECLARE
   v_existing dedup.claims;
 BEGIN
+  -- A second try follows the deletion of a losing row, and a third allows for a concurrent change.
   FOR v_try IN 1..3 LOOP
     INSERT INTO dedup.claims
         (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
@@ -51,12 +55,13 @@ BEGIN
      WHERE claim.segment_id = p_context.current_segment AND claim.digest = p_record.digest
        FOR UPDATE;
     CONTINUE WHEN NOT FOUND;
-    -- The existing row wins with a lower precedence value, or the same one and a higher fence.
+    -- Rows rank by state: done, then open, then released (the lowest row_precedence wins). In a
+    -- tie, the higher fence, which is the newer claim, wins. That is why the fences swap sides.
     IF NOT dedup.has_row_ended(v_existing, p_context.origin_ms, p_record.at_ms)
       AND (dedup.row_precedence(v_existing.meta), p_record.fence)
         < (dedup.row_precedence(p_record.meta), v_existing.fence)
     THEN
-      PERFORM dedup.index_claims(ARRAY[p_record.digest]);
+      PERFORM dedup.index_claims(ARRAY[p_record.digest]);   -- updates dedup.unfinished_claims
       RETURN;
     END IF;
     DELETE FROM dedup.claims claim
@@ -98,7 +103,7 @@ BEGIN
 END $$;
 
 -- Moves these records of a sealed segment to the open one. `held` counts those that stay because
--- they are locked, and has nothing to do with the policy `hold`.
+-- another transaction has locked them.
 CREATE OR REPLACE FUNCTION dedup.carry_v1(p_segment int, p_digests uuid[], OUT carried int,
     OUT held int) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET lock_timeout = '200ms' SET plan_cache_mode = force_generic_plan SET enable_seqscan = off AS $$
@@ -130,7 +135,9 @@ END $$;
 --   not-sealed  the segment is not sealed or not settled, or a reshard is moving this home's keys
 --
 -- A segment is settled once all transactions that saw its previous state have ended (settle.sql).
--- Until then, a sealed segment can still get new records, and a frozen one can lose done records.
+-- Until then, one of them may still insert into a sealed segment, or delete a done record from a
+-- frozen one, for example to replace an expired key. The janitor therefore freezes and archives
+-- only settled segments.
 CREATE OR REPLACE FUNCTION dedup.freeze_v1(p_segment int) RETURNS text LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
 BEGIN

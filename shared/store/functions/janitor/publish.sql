@@ -5,9 +5,10 @@
 -- row has `settled = false` (settle.sql).
 --
 -- An archive is built from its inputs: at level 0 one frozen (immutable) segment, and at higher
--- levels the archives that it merges. An imported archive has none. A tombstone hides a forgotten
--- key in a frozen segment or an archive, and its `place` is the segment's id or the archive's
--- negated id.
+-- levels the archives that it merges. An imported archive has none. A forget is an operator's
+-- deletion of a key, so that it can be accepted again. Frozen segments and archives cannot change,
+-- so there a row of dedup.tombstones hides the key. Its `place` is the segment's id or the
+-- archive's negated id.
 
 -- Counts how many of these distinct digests a request would find in an archive, even an unpublished
 -- one. The janitor uses it to verify an archive that it has built.
@@ -88,7 +89,8 @@ BEGIN
 END $$;
 
 -- Adds tombstones to an imported archive for the keys that have unfinished claims in this home. The
--- archive would otherwise make them duplicates once they are released.
+-- archive would otherwise make them duplicates once they are released. Recent claims are not in
+-- dedup.unfinished_claims yet, so packed_claims adds them (claims/texts.sql).
 CREATE OR REPLACE FUNCTION dedup.add_imported_archive(p_archive dedup.archives) RETURNS text
   LANGUAGE plpgsql AS $$
 DECLARE

@@ -1,8 +1,8 @@
 -- A rotation seals the open segment, the partition of dedup.claims that receives new keys, and
 -- opens the next one. The janitor rotates on a schedule, and an operator can call rotate_v1.
 --
--- Only a unique index stops two concurrent requests from both getting `first` for a key (a grant),
--- and no index spans two segments. A rotation therefore has two steps, between which each grant
+-- Only a unique index stops two concurrent requests from both getting `first` for a key, and no
+-- index spans two segments. A rotation therefore has two steps, between which each accepted key
 -- also inserts a placeholder row, a reservation, into the next segment. After each step, the
 -- transactions that saw the earlier state must end, which settle.sql waits for and then records in
 -- the column `settled`. The one row of dedup.layout names the open (current) segment and the next
@@ -19,8 +19,8 @@ CREATE OR REPLACE FUNCTION dedup.is_ready_to_open(p_segment int) RETURNS boolean
 
 -- The first step: makes the oldest prepared segment the next one. Returns begun (also if it had
 -- begun before), not-prepared, or held if older transactions block it. It does not begin while a
--- transaction runs for longer than p_ms, because every grant would have to write a reservation
--- until that transaction ends.
+-- transaction runs for longer than p_ms, because every accepted key would have to write a
+-- reservation until that transaction ends.
 CREATE OR REPLACE FUNCTION dedup.rotate_begin_v1(p_ms int) RETURNS text LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
 DECLARE
@@ -67,8 +67,8 @@ BEGIN
   RETURN 'rotated';
 END $$;
 
--- A whole rotation, for operators: CALL dedup.rotate_v1(NULL). If older transactions block it, the
--- next call or the janitor finishes it.
+-- A whole rotation, for operators: CALL dedup.rotate_v1(NULL). Each step waits up to 1,000 ms for
+-- older transactions. If they still block it, the next call or the janitor finishes it.
 CREATE OR REPLACE PROCEDURE dedup.rotate_v1(INOUT done text) LANGUAGE plpgsql AS $$
 BEGIN
   done := dedup.rotate_begin_v1(1000);

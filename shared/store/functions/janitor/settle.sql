@@ -7,7 +7,8 @@
 -- false`, and becomes settled, which allows its next step, once the readers of that time have
 -- ended.
 
--- Increments the counter that instances watch for changes of `topics` or `segments`, and returns it.
+-- Increments the counter that instances watch for changes of `topics` or `segments`, and returns
+-- it.
 CREATE OR REPLACE FUNCTION dedup.changed(p_what text) RETURNS bigint LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -17,7 +18,8 @@ BEGIN
   RETURN v_count;
 END $$;
 
--- Notifies instances of a layout change, and makes dedup.guard_snapshot reject older snapshots.
+-- Notifies instances of a layout change, and makes repeatable-read transactions with an older
+-- snapshot fail (dedup.guard_snapshot).
 CREATE OR REPLACE FUNCTION dedup.announce_layout() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   UPDATE dedup.layout SET generation = generation + 1;

@@ -1,7 +1,7 @@
--- Applies state machine events, for the service (api/events.sql) and for SQL callers (entities.sql).
--- plan.sql decides the events without locks, and this file writes that plan. It writes the entities,
--- such as orders, their event histories, and each event's record: the row of dedup.claims that
--- deduplicates its event id.
+-- Applies state machine events, for the service (api/events.sql) and for SQL callers
+-- (entities.sql). plan.sql decides the events without locks, and this file writes that plan. It
+-- writes the entities, such as orders, their event histories, and each event's record: the row of
+-- dedup.claims that deduplicates its event id.
 --
 -- If an entity or record has changed since the plan read it, the write is rolled back and planned
 -- again. To avoid deadlocks, every caller locks in the same order: the shared lock of
@@ -17,7 +17,8 @@ DECLARE
   v_updated int;
 BEGIN
   IF cardinality(v_new) < cardinality(p_digests) THEN
-    -- width_bucket finds a row's position in the sorted arrays without a join (see claims/rows.sql).
+    -- width_bucket finds a row's position in the sorted arrays without a join (see
+    -- claims/rows.sql). OFFSET 0 makes it run once per row, not once per column.
     UPDATE dedup.entities existing
        SET (version, changed_ms, final_ms, state, settled_ms, settled_id, settled_state) = (
              SELECT (replacement.entity).version, (replacement.entity).changed_ms,
@@ -60,9 +61,9 @@ BEGIN
   END IF;
 END $$;
 
--- Plans and writes events that are sorted by entity. Raises unique_violation or DD998 if the plan is
--- outdated. p_candidates and p_locations are the caller's Bloom filter hits (claims/lookup.sql). An
--- event that repeats an earlier one of the call is applied in a second, recursive pass.
+-- Plans and writes events that are sorted by entity. Raises unique_violation or DD998 if the plan
+-- is outdated. p_candidates and p_locations are the caller's Bloom filter hits (claims/lookup.sql).
+-- An event that repeats an earlier one of the call is applied in a second, recursive pass.
 CREATE OR REPLACE FUNCTION dedup.apply_events(p_context dedup.context, p_machines dedup.machines,
     p_events dedup.incoming_event[], p_candidates uuid[], p_locations int[])
   RETURNS dedup.applied_events LANGUAGE plpgsql AS $$
@@ -80,7 +81,8 @@ BEGIN
   IF v_plan.changed IS NOT NULL THEN
     PERFORM dedup.write_entities(v_plan.changed, v_plan.old_entities, v_plan.new_entities);
   END IF;
-  -- Write the events' records, in the same way as those of checks and claims.
+  -- Write the events' records, in the same way as those of checks and claims. These `decisions` are
+  -- the outcomes of those writes, unlike v_plan.decisions, which are transitions.
   v_decisions := dedup.write_decisions(
     p_context, p_machines.topics, v_plan.requests, v_plan.records, v_plan.stored);
   IF v_plan.decisions IS NOT NULL THEN PERFORM dedup.store_decisions(v_plan.decisions); END IF;
@@ -119,8 +121,8 @@ BEGIN
 END $$;
 
 -- Calls apply_events, up to four times if it loses a race. A retry locks the entities before it
--- plans, and with p_locks so does the first attempt. Returns null, and changes nothing, if an entity
--- or record is locked or keeps changing.
+-- plans, and with p_locks so does the first attempt. Returns null, and changes nothing, if an
+-- entity or record is locked or keeps changing.
 CREATE OR REPLACE FUNCTION dedup.try_events(p_context dedup.context, p_machines dedup.machines,
     p_events dedup.incoming_event[], p_candidates uuid[], p_locations int[], p_locks boolean)
   RETURNS dedup.applied_events LANGUAGE plpgsql AS $$
@@ -142,9 +144,9 @@ BEGIN
   RETURN NULL;
 END $$;
 
--- The fallback for a batch that try_events could not apply. Each entity gets its own subtransaction,
--- so that a locked entity fails alone. Its events get the verdict `busy` if a SQL caller's open
--- transaction may hold the lock, and otherwise `contended`.
+-- The fallback for a batch that try_events could not apply. Each entity gets its own
+-- subtransaction, so that a locked entity fails alone. Its events get the verdict `busy` if a SQL
+-- caller's open transaction may hold the lock, and otherwise `contended`.
 CREATE OR REPLACE FUNCTION dedup.apply_separately(p_context dedup.context, p_machines dedup.machines,
     p_events dedup.incoming_event[]) RETURNS dedup.applied_events LANGUAGE plpgsql
   SET lock_timeout = '3ms' AS $$
@@ -173,8 +175,8 @@ BEGIN
 END $$;
 
 -- Returns an event's record in decoded form (dedup.fact). apply_events returns only p_fence for a
--- new record, so this builds it. Any other record is already in p_result. p_origin is the base time
--- to which the record's stored times are relative.
+-- new record, so this builds it, as attempt 1. Any other record is already in p_result. p_origin is
+-- the base time to which the record's stored times are relative.
 CREATE OR REPLACE FUNCTION dedup.event_fact(p_event dedup.incoming_event, p_result dedup.event_result,
     p_fence bigint, p_window bigint, p_origin bigint) RETURNS dedup.fact LANGUAGE sql IMMUTABLE AS $$
   SELECT CASE WHEN p_fence IS NULL THEN p_result.f ELSE dedup.granted_fact(

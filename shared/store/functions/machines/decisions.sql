@@ -1,11 +1,11 @@
 -- Stores and finds the decision about each state machine event, so that retries and duplicates get
--- the original response. A decision is the event's transition and its compensation: the action, such
--- as a refund, that the machine's definition names for it. The event's record, the row of
+-- the original response. A decision is the event's transition and its compensation: the action,
+-- such as a refund, that the machine's definition names for it. The event's record, the row of
 -- dedup.claims that deduplicates its id, has no room for these. The janitor calls the clean-ups.
 --
--- A decision starts in its entity's history of recent events (dedup.entity_events). It gets a row in
--- dedup.event_decisions when it leaves the history, which is called settling, or if it has `changes`:
--- the later events that a late one affects (event_time.sql).
+-- A decision starts in its entity's history of recent events (dedup.entity_events). It gets a row
+-- in dedup.event_decisions when it leaves the history, which is called settling, or if it has
+-- `changes`: the later events that a late one affects (event_time.sql).
 
 -- Returns the action that the `compensate` map names for this state and event, or '' if there is
 -- none.
@@ -26,7 +26,8 @@ CREATE OR REPLACE FUNCTION dedup.as_decision(p_event dedup.entity_events, p_chec
 -- returns one row, whose decision is null if the event is unknown.
 CREATE OR REPLACE FUNCTION dedup.find_decision(p_entity uuid, p_record uuid)
   RETURNS TABLE (decision dedup.event_decisions, in_history boolean) LANGUAGE sql STABLE AS $$
-  -- A kept row with another version is from an earlier window of the same event id.
+  -- A kept row with another version is from an earlier window of the same event id. OFFSET 0 runs
+  -- its lookup once, not at each use of kept.stored.
   SELECT CASE WHEN history.version IS NULL
                 OR ((kept.stored).version, (kept.stored).at_ms) = (history.version, history.at_ms)
               THEN kept.stored
@@ -39,8 +40,8 @@ CREATE OR REPLACE FUNCTION dedup.find_decision(p_entity uuid, p_record uuid)
                 WHERE candidate.entity = p_entity AND candidate.record = p_record
                 ORDER BY candidate.version DESC LIMIT 1) history ON true $$;
 
--- Returns when sweep_decisions_v2 next checks a decision whose record expires at p_until. Records are
--- archived after some days, so it checks at least daily. The margin of ten minutes covers a new
+-- Returns when sweep_decisions_v2 next checks a decision whose record expires at p_until. Records
+-- are archived after some days, so it checks at least daily. The margin of ten minutes covers a new
 -- attempt that has not committed yet.
 CREATE OR REPLACE FUNCTION dedup.next_decision_check(p_until bigint, p_now bigint) RETURNS bigint
   LANGUAGE sql IMMUTABLE AS $$ SELECT least(p_until, p_now + 86400000) + 600000 $$;
@@ -55,8 +56,8 @@ CREATE OR REPLACE FUNCTION dedup.granted_decision(p_event dedup.incoming_event,
           p_result.changes, /* final_from: */ NULL,
           /* final_to: */ NULL)::dedup.event_decisions $$;
 
--- Stores or replaces decisions that cannot be rebuilt from the entity's history: those of late events
--- and of new attempts. Each must belong to a different event record.
+-- Stores or replaces decisions that cannot be rebuilt from the entity's history: those of late
+-- events and of new attempts. Each must belong to a different event record.
 CREATE OR REPLACE FUNCTION dedup.store_decisions(p_decisions dedup.event_decisions[]) RETURNS void
   LANGUAGE plpgsql AS $$
 BEGIN
@@ -99,13 +100,13 @@ BEGIN
 END $$;
 
 -- If a machine orders by arrival, no verdict depends on the history, so the janitor trims it later
--- and in bulk. An entity requests a trim once per this many events. Readers skip the events that are
--- due to be trimmed.
+-- and in bulk. An entity requests a trim once per this many events. Readers skip the events that
+-- are due to be trimmed.
 CREATE OR REPLACE FUNCTION dedup.events_per_trim() RETURNS int
   LANGUAGE sql IMMUTABLE AS $$ SELECT 8 $$;
 
--- Whether an entity that has reached p_version must request a trim. The definition's `history` is the
--- number of events to keep.
+-- Whether an entity that has reached p_version must request a trim. The definition's `history` is
+-- the number of events to keep.
 CREATE OR REPLACE FUNCTION dedup.is_trim_due(p_definition jsonb, p_version bigint) RETURNS boolean
   LANGUAGE sql IMMUTABLE AS $$
   SELECT p_version % dedup.events_per_trim() = 0
@@ -166,6 +167,7 @@ BEGIN
   IF v_due = '{}' THEN RETURN 0; END IF;
   PERFORM dedup.lock_layout();
   -- Postpone the check of every decision that is still needed, and then delete the rest.
+  -- dedup.unindexed keeps the planner off the index on check_ms.
   UPDATE dedup.event_decisions d SET check_ms = next_check.check_ms
     FROM (SELECT stored.digest,
                  dedup.next_decision_check(
@@ -187,9 +189,9 @@ BEGIN
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.trim_histories_v1, dedup.sweep_decisions_v2 TO dedup_janitor;
 
--- Builds the result for an event that already has a record. p_found has that record, decoded, and its
--- verdict (claims/verdict.sql). A duplicate also gets the compensation and `changes`, because the
--- consumer may have crashed before it acted on them.
+-- Builds the result for an event that already has a record. p_found has that record, decoded, and
+-- its verdict (claims/verdict.sql). A duplicate also gets the compensation and `changes`, because
+-- the consumer may have crashed before it acted on them.
 CREATE OR REPLACE FUNCTION dedup.recorded_event(p_found dedup.found_record,
     p_decision dedup.event_decisions, p_event dedup.incoming_event)
   RETURNS dedup.event_result LANGUAGE plpgsql STABLE AS $$
@@ -219,6 +221,7 @@ BEGIN
   v_result.version := p_decision.version;
   v_result.at_ms := coalesce(p_decision.at_ms,
                              CASE WHEN v_verdict <> 'archived' THEN v_record.first_seen END);
+  -- After a release or an expired lease (lapsed), this is a new attempt and not a replay.
   v_result.replayed := v_verdict NOT IN ('released', 'lapsed');
   IF v_result.verdict IN ('applied', 'skipped', 'duplicate') THEN
     IF v_result.replayed THEN v_result.previous := dedup.previous_of_claim(v_record); END IF;

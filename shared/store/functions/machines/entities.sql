@@ -1,7 +1,7 @@
--- Two entry points for state machines. Applications call dedup.apply_event to apply an event in their
--- own transaction (see api/callers.sql), and the service calls dedup.entity_v1 to look up an entity.
--- An entity is one object, such as an order, whose state a machine tracks. A machine is stored as the
--- topic `machine/<name>`, whose policies contain its JSON definition.
+-- Two entry points for state machines. Applications call dedup.apply_event to apply an event in
+-- their own transaction (see api/callers.sql), and the service calls dedup.entity_v1 to look up an
+-- entity. An entity is one object, such as an order, whose state a machine tracks. A machine is
+-- stored as the topic `machine/<name>`, whose policies contain its JSON definition.
 
 -- Builds the public response to an event, as `services/region/src/wire/events.rs` does for REST.
 -- p_machine is the machine's topic, and p_lease is true if the caller requested a lease. p_result.f
@@ -106,8 +106,8 @@ BEGIN
       'entity', dedup.shard_of(v_scope.shards, entity, v_scope.pinned_region), v_scope.home);
   END IF;
   IF event IS NULL THEN PERFORM dedup.reject_argument('event', 'is missing'); END IF;
-  -- An event that the machine does not know may have been accepted under an earlier definition. It is
-  -- submitted with an impossible expected version, so that it can be a duplicate but is never
+  -- An event that the machine does not know may have been accepted under an earlier definition. It
+  -- is submitted with an impossible expected version, so that it can be a duplicate but is never
   -- applied.
   v_is_known := dedup.knows_event(v_definition, event);
   IF NOT v_is_known AND event COLLATE "C" !~ '^[A-Za-z0-9._-]{1,64}$' THEN
@@ -143,7 +143,7 @@ BEGIN
   v_event.occurred_ms := floor(date_part('epoch', occurred_at) * 1000)::bigint;
   v_event.entity := dedup.digest_in_scope(v_scope.digest_outer, v_scope.digest_inner, entity);
   v_event.entity_name := entity;
-  v_event.machine := 1;
+  v_event.machine := 1;   -- a position in apply_for_caller's list, which has one machine
   v_result :=
     dedup.apply_for_caller(v_context, v_definition, v_scope.topic, v_scope.window_ms, v_event);
   IF v_result.verdict = 'conflict' AND NOT v_is_known THEN

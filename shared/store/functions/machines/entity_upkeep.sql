@@ -1,15 +1,17 @@
--- Counts and removes entities: the objects, such as orders, whose states a state machine tracks. The
--- service counts them before it changes a machine. The janitor removes those that have been in a
--- final state for long enough, and reviews all of them after a machine has changed. A machine is
+-- Counts and removes entities: the objects, such as orders, whose states a state machine tracks.
+-- The service counts them before it changes a machine. The janitor removes those that have been in
+-- a final state for long enough, and reviews all of them after a machine has changed. A machine is
 -- stored as a topic, whose `policies` contain its definition. An event's record is the row of
 -- dedup.claims that deduplicates its id.
 
--- Whether an entity's region prefix is one of `prefixes`. `dedup reshard` can move it to another home.
+-- Whether an entity's region prefix is one of `prefixes`. `dedup reshard` can move it to another
+-- home.
 CREATE OR REPLACE FUNCTION dedup.owns_entity(prefixes text[], policies jsonb, entity text)
   RETURNS boolean LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT coalesce(policies ->> 'pinned_region', split_part(entity, ':', 1)) = ANY (prefixes) $$;
 
--- Counts a machine's entities in each of these states, leaving out those that belong to another home.
+-- Counts a machine's entities in each of these states, leaving out those that belong to another
+-- home.
 CREATE OR REPLACE FUNCTION dedup.entities_in_v1(p_machine text, p_states text[])
   RETURNS TABLE (state text, entities bigint)
   LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -20,7 +22,8 @@ CREATE OR REPLACE FUNCTION dedup.entities_in_v1(p_machine text, p_states text[])
    GROUP BY e.state ORDER BY e.state $$;
 GRANT EXECUTE ON FUNCTION dedup.entities_in_v1(text, text[]) TO dedup_service;
 
--- Whether a state is final under the machine's current definition, after the renames in its `migrate` map.
+-- Whether a state is final under the machine's current definition, after the renames in its
+-- `migrate` map.
 CREATE OR REPLACE FUNCTION dedup.is_final_now(policies jsonb, state text) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT dedup.is_final(policies -> 'machine',
@@ -47,7 +50,8 @@ DECLARE
   v_entity   dedup.entities;
   v_history  dedup.entity_events[];
 BEGIN
-  -- Test each entity's last event, and its unfinished claims, which have a row in dedup.claim_texts.
+  -- Test each entity's last event, and its unfinished claims, which have a row in
+  -- dedup.claim_texts. OFFSET 0 and the scalar subquery keep both lookups index probes.
   SELECT array_agg(history.entity), array_agg(history.record) INTO v_entities, v_records
     FROM dedup.entities entity_row,
          LATERAL (SELECT * FROM dedup.entity_events history
@@ -67,7 +71,7 @@ BEGIN
     v_history := (dedup.read_history(v_entity.digest)).events;
     IF p_definition ->> 'order' = 'event_time' THEN
       PERFORM dedup.keep_settled(
-        (dedup.settle_history(p_definition, 0, v_entity, v_history)).settled);
+        (dedup.settle_history(p_definition, 0, v_entity, v_history)).settled);   -- 0: keep no event
     ELSE
       PERFORM dedup.keep_settled(ARRAY(SELECT dedup.as_settled(unnest(v_history))));
     END IF;
@@ -134,9 +138,10 @@ BEGIN
   after := (SELECT pass.after FROM dedup.entity_pass pass);
 END $$;
 
--- Reviews the next page of the current pass. It corrects final_ms, the time at which an entity became
--- final, because a new definition can change which states are final. If it skips a locked entity, it
--- requests another pass by clearing `inputs`. Returns how many entities it read, at most p_limit.
+-- Reviews the next page of the current pass. It corrects final_ms, the time at which an entity
+-- became final, because a new definition can change which states are final. If it skips a locked
+-- entity, it requests another pass by clearing `inputs`. Returns how many entities it read, at most
+-- p_limit.
 CREATE OR REPLACE FUNCTION dedup.review_entities_v1(p_limit int) RETURNS int
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off
@@ -166,7 +171,7 @@ BEGIN
      SET final_ms = CASE WHEN dedup.is_final_now(t.policies, e.state) THEN e.changed_ms END
     FROM dedup.topics t WHERE t.topic_id = e.topic_id AND e.digest = ANY (v_locked);
   UPDATE dedup.entity_pass pass SET
-    after = v_page[p_limit],
+    after = v_page[p_limit],   -- null after a short page, which ends the pass
     inputs = CASE WHEN cardinality(v_locked) = cardinality(v_outdated) THEN pass.inputs ELSE '' END;
   RETURN cardinality(v_page);
 END $$;

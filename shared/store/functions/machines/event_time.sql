@@ -50,9 +50,9 @@ BEGIN
   RETURN p_state;
 END $$;
 
--- Returns how a late event affects the events p_later, which now start from the state p_after instead
--- of p_before, and the state after them. `changes` lists each affected event as overturned (now
--- skipped), now_applied, or changed (same verdict, but another transition).
+-- Returns how a late event affects the events p_later, which now start from the state p_after
+-- instead of p_before, and the state after them. `changes` lists each affected event as overturned
+-- (now skipped), now_applied, or changed (same verdict, but another transition).
 CREATE OR REPLACE FUNCTION dedup.late_changes(p_definition jsonb, p_later dedup.entity_events[],
     p_before text, p_after text, OUT changes jsonb, OUT state text)
   LANGUAGE plpgsql IMMUTABLE AS $$
@@ -108,8 +108,9 @@ BEGIN
     v_result.verdict := 'stale';
     RETURN v_result;
   END IF;
-  -- The latest event starts from the entity's state, with one exception. Under `begins_with`, the
-  -- state `initial` can also mean that every event so far was skipped, and only a fold can tell.
+  -- The latest event starts from the entity's state, with one exception. If `begins_with` limits
+  -- which events can create an entity, the state `initial` can also mean that every event so far
+  -- was skipped, and only a fold can tell.
   IF v_is_late
     OR p_entity.state = p_definition ->> 'initial' AND p_entity.settled_state IS NULL
       AND p_definition ? 'begins_with' THEN
@@ -130,7 +131,8 @@ BEGIN
 END $$;
 
 -- Folds all but the latest p_keep events of a sorted history into the settled state of the entity.
--- Returns the updated entity, those events with their final transitions, and their records' digests.
+-- Returns the updated entity, those events with their final transitions, and their records'
+-- digests.
 CREATE OR REPLACE FUNCTION dedup.settle_history(p_definition jsonb, p_keep int,
     INOUT entity dedup.entities, p_history dedup.entity_events[], OUT settled dedup.settled_event[],
     OUT records uuid[])
@@ -160,9 +162,9 @@ BEGIN
   RETURN p_history[:v_earlier] || p_event || p_history[v_earlier + 1:];
 END $$;
 
--- Returns a stored decision (decisions.sql) with the transition that its event makes now, which late
--- events may have changed. It refolds the history if the event is still in it, and otherwise uses the
--- final transition that was stored when the event settled.
+-- Returns a stored decision (decisions.sql) with the transition that its event makes now, which
+-- late events may have changed. It refolds the history if the event is still in it, and otherwise
+-- uses the final transition that was stored when the event settled.
 CREATE OR REPLACE FUNCTION dedup.current_decision(p_definition jsonb, p_entity dedup.entities,
     p_history dedup.entity_events[], p_decision dedup.event_decisions)
   RETURNS dedup.event_decisions LANGUAGE plpgsql IMMUTABLE AS $$

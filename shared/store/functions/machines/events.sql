@@ -7,8 +7,8 @@
 -- An entity's history is its latest events, and a decision is the stored transition of one event
 -- (decisions.sql). A machine orders events by arrival, or by their event time (event_time.sql).
 
--- Builds the request that stores an event's record: a claim if it has a lease, and otherwise a check.
--- Claim lists show its key as `entity#event_id`.
+-- Builds the request that stores an event's record: a claim if it has a lease, and otherwise a
+-- check. Claim lists show its key as `entity#event_id`.
 CREATE OR REPLACE FUNCTION dedup.record_request(p_event dedup.incoming_event, p_window_ms bigint,
     p_lease_ms bigint) RETURNS dedup.request LANGUAGE sql IMMUTABLE AS $$
   SELECT (p_event.record, p_event.request_hash, p_window_ms, p_event.fingerprint, p_event.machine,
@@ -80,9 +80,9 @@ BEGIN
   RETURN v_result;
 END $$;
 
--- Decides an event that already has a record, p_found, and a stored decision. If the machine orders
--- by event time, a new attempt gets the transition that the event makes now, which late events may
--- have changed.
+-- Decides an event that already has a record, p_found, and a stored decision. A new attempt follows
+-- a release or an expired lease (lapsed). If the machine orders by event time, it gets the
+-- transition that the event makes now, which late events may have changed.
 CREATE OR REPLACE FUNCTION dedup.decide_known_event(p_definition jsonb, p_entity dedup.entities,
     p_history dedup.entity_events[], p_event dedup.incoming_event, p_found dedup.found_record,
     p_decision dedup.event_decisions) RETURNS dedup.event_result LANGUAGE plpgsql STABLE AS $$
@@ -98,9 +98,9 @@ BEGIN
   RETURN v_result;
 END $$;
 
--- Returns the digest of the event claim that GET /v1/claims lists with this key, so that an operator
--- can act on it. Events without an id share the key of their entity. Of those, it returns the oldest
--- open claim, or else the oldest released one.
+-- Returns the digest of the event claim that GET /v1/claims lists with this key, so that an
+-- operator can act on it. Events without an id share the key of their entity. Of those, it returns
+-- the oldest open claim, or else the oldest released one.
 CREATE OR REPLACE FUNCTION dedup.event_claim_v1(p_machine text, p_key text)
   RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -1,6 +1,6 @@
--- The transition rules of a state machine, as pure functions that the other files in machines/ call.
--- A machine tracks the state of entities, such as orders, and events move them between states.
--- p_definition is the JSON of PUT /v1/machines/{machine} (docs/guides/state-machines.md).
+-- The transition rules of a state machine, as pure functions that the other files in machines/
+-- call. A machine tracks the state of entities, such as orders, and events move them between
+-- states. p_definition is the JSON of PUT /v1/machines/{machine} (docs/guides/state-machines.md).
 -- `dedup_core::Machine` is the Rust implementation, and both are tested against the same cases.
 
 -- Returns the state from which an event starts: the entity's state, renamed by the definition's
@@ -21,9 +21,9 @@ CREATE OR REPLACE FUNCTION dedup.is_final(p_definition jsonb, p_state text) RETU
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT coalesce(p_definition -> 'final' ? p_state, false) $$;
 
--- Applies events in order, starting from p_state, which is null if no event has been applied yet. An
--- event that its state does not allow is skipped. Returns the transition of each event, with a null
--- in to_states if it was skipped, and the resulting state.
+-- Applies events in order, starting from p_state, which is null if no event has been applied yet.
+-- An event that its state does not allow is skipped. Returns the transition of each event, with a
+-- null in to_states if it was skipped, and the resulting state.
 CREATE OR REPLACE FUNCTION dedup.fold(p_definition jsonb, p_state text, p_events text[],
     OUT from_states text[], OUT to_states text[], OUT state text)
   LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE AS $$

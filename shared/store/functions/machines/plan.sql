@@ -3,15 +3,15 @@
 --
 -- An entity is the object, such as an order, whose state an event changes. An event's record is the
 -- row of dedup.claims that deduplicates its id, and its decision is the stored transition
--- (decisions.sql). p_candidates and p_locations are the caller's Bloom filter hits for those records
--- (claims/lookup.sql).
+-- (decisions.sql). p_candidates and p_locations are the caller's Bloom filter hits for those
+-- records (claims/lookup.sql).
 --
 -- An entity's history is its latest events. Events that leave it are called settled. A machine
 -- orders events by arrival, or by their event time (event_time.sql).
 
--- Reads what the plan depends on. `entities` are those that exist, sorted by digest. `records`, with
--- their verdicts, and `decisions` have one element per event, or are null if no record was found.
--- `stored` has all rows of dedup.claims that the lookup read.
+-- Reads what the plan depends on. `entities` are those that exist, sorted by digest. `records`,
+-- with their verdicts, and `decisions` have one element per event, or are null if no record was
+-- found. `stored` has all rows of dedup.claims that the lookup read.
 CREATE OR REPLACE FUNCTION dedup.read_event_state(p_context dedup.context, p_machines dedup.machines,
     p_events dedup.incoming_event[], p_candidates uuid[], p_locations int[],
     OUT entities dedup.entities[], OUT records dedup.found_record[], OUT stored dedup.claims[],
@@ -43,8 +43,8 @@ BEGIN
 END $$;
 
 -- Decides events that are sorted by entity, each against the state that the one before it left.
--- An event that repeats an earlier one of the call gets a null result. dedup.apply_events decides it in a
--- second pass, once the earlier one's record is stored.
+-- An event that repeats an earlier one of the call gets a null result. dedup.apply_events decides
+-- it in a second pass, once the earlier one's record is stored.
 --
 -- This is one loop, because a function per step would copy the growing arrays for every event.
 CREATE OR REPLACE FUNCTION dedup.plan_events(p_context dedup.context, p_machines dedup.machines,
@@ -115,7 +115,9 @@ BEGIN
       END IF;
     END IF;
 
-    -- 1. Decide. Only an accepted event, a new attempt or a renewed lease has anything to write.
+    -- 1. Decide. Only an accepted event, a new attempt or a renewed lease has anything to write. A
+    -- new attempt follows the verdict `released` or `lapsed` (the lease expired). `renew` is a
+    -- retry of the request whose own lease expired.
     v_verdict := nullif(v_found[v_index].verdict, 'expired');
     IF v_event.record = ANY (v_written)
       OR v_event.record = ANY (v_left_history) AND v_verdict IN ('released', 'lapsed') THEN
@@ -134,7 +136,8 @@ BEGIN
     CONTINUE WHEN (v_result.verdict IN ('applied', 'skipped')
                    AND (NOT v_result.replayed OR v_verdict = 'renew')) IS NOT TRUE;
 
-    -- 2. Plan to write its record. A skipped event leaves no work to claim, so its record is done at once.
+    -- 2. Plan to write its record. A skipped event leaves no work to claim, so its record is done
+    -- at once.
     v_written := v_written || v_event.record;
     v_items := v_items || v_index;
     v_requests := v_requests || dedup.record_request(
@@ -166,7 +169,7 @@ BEGIN
                  v_entity.settled_ms, v_entity.settled_id, v_entity.settled_state)::dedup.entities;
     IF v_by_time THEN
       IF v_result.changes IS NULL THEN
-        v_history := v_history || dedup.history_row(v_event, v_result);   -- not late: append in place
+        v_history := v_history || dedup.history_row(v_event, v_result);   -- not late: in place
       ELSE
         v_history := dedup.with_event(v_history, dedup.history_row(v_event, v_result));
       END IF;

@@ -1,6 +1,9 @@
 -- Reads the verdict counts behind the console and `dedup stats`. A series is the running totals of
 -- one topic, home and consumer group, and series.sql explains its format. The entry points return
 -- JSON, or null if p_home and p_secret do not identify this home.
+--
+-- In `counts`, 1 is first, 2 is duplicate, 3 to 13 are the other counters, and 14 onwards are the
+-- duplicates by age. The topic `*` is the sum of all topics. Minutes are Unix time in ms / 60000.
 
 -- The resolution at which a period is stored, in minutes.
 CREATE OR REPLACE FUNCTION dedup.stats_step(p_minutes int) RETURNS int LANGUAGE sql IMMUTABLE AS $$
@@ -12,8 +15,8 @@ CREATE OR REPLACE FUNCTION dedup.stats_start(p_now int, p_minutes int) RETURNS i
   SELECT (p_now - p_minutes) / dedup.stats_step(p_minutes) * dedup.stats_step(p_minutes) $$;
 
 -- Returns each series' totals now and at the start of each period (in minutes before now), and the
--- health that each service instance last reported (record.sql). A gap is a report that never arrived,
--- because its process crashed or lost its connection.
+-- health that each service instance last reported (record.sql). A gap is a report that never
+-- arrived, because its process crashed or lost its connection.
 CREATE OR REPLACE FUNCTION dedup.stats_v1(p_home uuid, p_secret bytea, p_periods int[]) RETURNS text
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET jit = off SET enable_seqscan = off AS $$
@@ -35,7 +38,7 @@ BEGIN
       'reports', ARRAY(
         SELECT json_build_object('overdue_ms', v_now_ms - r.due_ms, 'health', r.health)
           FROM dedup.stats_reports r
-         WHERE r.due_ms > v_now_ms - 600000
+         WHERE r.due_ms > v_now_ms - 600000   -- omits instances that are ten minutes overdue
          ORDER BY r.due_ms DESC LIMIT 1000),
       'last_gap_ms_ago', (
         SELECT v_now_ms - max(r.due_ms) FROM dedup.stats_reports r
@@ -45,8 +48,8 @@ BEGIN
      WHERE h.home_id = p_home AND h.secret_id = p_secret);
 END $$;
 
--- Counts the first and duplicate verdicts of p_topics (null: of all) for each step of the last p_minutes.
--- Steps without verdicts are left out.
+-- Counts the first and duplicate verdicts of p_topics (null: of all) for each step of the last
+-- p_minutes. Steps without verdicts are left out.
 CREATE OR REPLACE FUNCTION dedup.stats_history_v1(p_home uuid, p_secret bytea, p_topics text[], p_minutes int)
   RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET jit = off SET enable_seqscan = off SET enable_bitmapscan = off AS $$
@@ -60,6 +63,7 @@ BEGIN
       SELECT json_build_array(d.step * v_step * 60000::bigint, sum(d.first), sum(d.duplicate))
         FROM dedup.stats_totals t
        CROSS JOIN LATERAL (
+         -- A minute's count is the next saved total, or else the current one, minus its own.
          SELECT m.minute / v_step AS step,
                 greatest(lead(m.counts[1], 1, t.counts[1]) OVER w - m.counts[1], 0) AS first,
                 greatest(lead(m.counts[2], 1, t.counts[2]) OVER w - m.counts[2], 0) AS duplicate

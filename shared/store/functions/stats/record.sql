@@ -1,9 +1,12 @@
 -- Stores the verdict counts that instances report, for 1,455 minutes at most: a day and a quarter
 -- hour. A series is the running totals of one topic, home and consumer group, and series.sql
 -- explains its format.
+--
+-- OFFSET 0 and LIMIT 1 keep a subquery one index probe per row, instead of a join.
 
--- Returns the counts of verdicts since the previous call for SQL callers: applications that call the SQL
--- functions directly. api/sql_counters.sql explains their counters, and the `skipped` values.
+-- Returns the counts of verdicts since the previous call for SQL callers: applications that call
+-- the SQL functions directly. api/sql_counters.sql explains their counters, and the `skipped`
+-- values.
 CREATE OR REPLACE FUNCTION dedup.take_sql_counts() RETURNS TABLE (topic text, counts bigint[])
   LANGUAGE sql AS $$
   WITH changed AS (
@@ -25,14 +28,16 @@ CREATE OR REPLACE FUNCTION dedup.take_sql_counts() RETURNS TABLE (topic text, co
   ), marked AS (
     INSERT INTO dedup.stats_sql_current DEFAULT VALUES ON CONFLICT DO NOTHING
   )
+  -- Of the 13 counters, SQL callers have only first and duplicate, so the other 11 are 0.
   SELECT coalesce(c.topic, 'other'), ARRAY[c.new_first, c.new_duplicate] || array_fill(0::bigint, '{11}')
     FROM changed c
    WHERE c.new_first + c.new_duplicate > 0 $$;
 
--- Turns a report, and the verdicts of SQL callers, into the amounts to add to each series in each minute.
--- The report is a JSON array of {topic, home, group, age_ms, counts, ages}, whose requests were served
--- age_ms ago. A new group loses its name beyond 100 groups in its topic, or 10,000 series in all. A new
--- topic counts as `other` beyond 10,000 pairs of topic and home, so that groups never crowd out topics.
+-- Turns a report, and the verdicts of SQL callers, into the amounts to add to each series in each
+-- minute. The report is a JSON array of {topic, home, group, age_ms, counts, ages}, whose requests
+-- were served age_ms ago. A new group loses its name beyond 100 groups in its topic, or 10,000
+-- series in all. A new topic counts as `other` beyond 10,000 pairs of topic and home, so that
+-- groups never crowd out topics.
 CREATE OR REPLACE FUNCTION dedup.reported_counts(p_report json, p_now_ms bigint)
   RETURNS SETOF dedup.stats_totals LANGUAGE plpgsql AS $$
 DECLARE
@@ -71,6 +76,7 @@ BEGIN
            ((p_now_ms - c.age_ms) / 60000)::int AS minute, c.counts
       FROM compared c
   ), sums AS (
+    -- The empty grouping set yields the series `*`, the sum of all.
     SELECT coalesce(a.topic, '*') AS topic, coalesce(a.name, '') AS name, a.minute, counter.position,
            sum(counter.amount)::bigint AS amount
       FROM admitted a, unnest(a.counts) WITH ORDINALITY counter(amount, position)
@@ -80,14 +86,15 @@ BEGIN
     FROM sums s GROUP BY s.topic, s.name, s.minute;
 END $$;
 
--- Adds counts that all belong to one minute. p_minute is the current one, and is later if an outage has
--- delayed the report.
+-- Adds counts that all belong to one minute. p_minute is the current one, and is later if an outage
+-- has delayed the report.
 CREATE OR REPLACE FUNCTION dedup.add_to_series(p_added dedup.stats_totals[], p_minute int) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE
   v_added dedup.stats_totals;
 BEGIN
-  -- Save the totals at the start of that minute. Only the first row of each quarter hour is kept for a day.
+  -- Save the totals at the start of that minute. The first row of each quarter hour is kept for a
+  -- day (1455 minutes), and the others for 60. A new series starts with 13 counters at 0.
   INSERT INTO dedup.stats_minutes
     SELECT added.topic, added.home, added.minute,
            added.minute + CASE WHEN EXISTS (
@@ -102,6 +109,7 @@ BEGIN
       ) total ON true
      WHERE total.minute IS DISTINCT FROM added.minute
     ON CONFLICT DO NOTHING;
+  -- A delayed count also belongs in the totals that were saved for later minutes.
   IF p_added[1].minute < p_minute THEN
     FOREACH v_added IN ARRAY p_added LOOP
       UPDATE dedup.stats_minutes m SET counts = dedup.add_counts(m.counts, v_added.counts)
@@ -121,7 +129,8 @@ BEGIN
   DELETE FROM dedup.stats_minutes m
    WHERE m.ctid = ANY (ARRAY(
      SELECT o.ctid FROM dedup.stats_minutes o WHERE o.keep_until < p_minute
-      ORDER BY o.keep_until LIMIT 20000));
+      ORDER BY o.keep_until LIMIT 20000));   -- bounds the work; later reports delete the rest
+  -- Move a series from the future into the previous quarter hour.
   FOR v_series IN
     UPDATE dedup.stats_totals t SET minute = p_minute - 15 WHERE t.minute > p_minute RETURNING t.topic, t.home
   LOOP
@@ -129,11 +138,13 @@ BEGIN
      WHERE (m.topic, m.home) = (v_series.topic, v_series.home) AND m.minute > p_minute;
   END LOOP;
   DELETE FROM dedup.stats_totals t WHERE t.minute < p_minute - 1455;
+  -- A report that is due over 5 minutes from now also counts as from the future.
   DELETE FROM dedup.stats_reports r WHERE r.due_ms / 60000 NOT BETWEEN p_minute - 1455 AND p_minute + 5;
 END $$;
 
--- Stores an instance's report: its health and its new verdict counts. The next is due in p_next_in_ms. A
--- retry has the same p_number and adds nothing. Returns false if p_home and p_secret are not this home's.
+-- Stores an instance's report: its health and its new verdict counts. The next is due in
+-- p_next_in_ms. A retry has the same p_number and adds nothing. Returns false if p_home and
+-- p_secret are not this home's.
 CREATE OR REPLACE FUNCTION dedup.record_stats_v1(p_home uuid, p_secret bytea, p_process uuid,
     p_number bigint, p_next_in_ms bigint, p_health text, p_series text) RETURNS boolean
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp

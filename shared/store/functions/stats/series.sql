@@ -1,11 +1,12 @@
 -- The stored format of the verdict counts behind the console and `dedup stats`.
 --
--- A series has the counts of one topic, home of the keys and consumer group. dedup.stats_totals has its
--- running totals, and dedup.stats_minutes the totals at the start of each minute in which it changed. The
--- count of a period is the total now minus the total at the period's start. The topic `*` sums all series.
+-- A series has the counts of one topic, home of the keys and consumer group. dedup.stats_totals has
+-- its running totals, and dedup.stats_minutes the totals at the start of each minute in which it
+-- changed. The count of a period is the total now minus the total at the period's start. The topic
+-- `*` sums all series.
 --
---   home    the home's name, a space and the group. The group is empty for applications that call the SQL
---           functions. The name alone stands for the groups beyond the limit (record.sql)
+--   home    the home's name, a space and the group. The group is empty for applications that call
+--           the SQL functions. The name alone stands for the groups beyond the limit (record.sql)
 --   counts  13 counts of results, and then the duplicates by age, without trailing zeros.
 --           `stats/counts.rs` defines their order, which begins with first and duplicate
 
