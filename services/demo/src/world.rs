@@ -16,9 +16,9 @@ use crate::oracle::Oracle;
 use crate::stats::Stats;
 use crate::topics::Topic;
 
-/// The number of recent click keys that are kept for repeating.
+/// How many keys of recent simulated clicks are kept, so that consumers can send them again as duplicates.
 const RECENT_KEYS: usize = 20_000;
-/// Share of the keys whose home is not the serving region.
+/// Share of the new keys whose home is not the serving region, and of the redeliveries that go to a random region.
 const REMOTE_SHARE: f64 = 0.2;
 /// Share of the calls whose response is lost.
 const LOST_REPLY_SHARE: f64 = 0.03;

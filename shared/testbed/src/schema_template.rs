@@ -39,6 +39,7 @@ impl SchemaTemplate {
         let home = owner.query_one("SELECT schema, min_client, functions FROM dedup.home", &[]).await.map_err(failed)?;
         owner.batch_execute(REMOVE_IDENTITY).await.map_err(failed)?;
         let superuser = postgres.connect("postgres").await;
+        // Store the password as a SCRAM hash with one iteration, because tests log in thousands of times.
         superuser.batch_execute(&format!("ALTER ROLE postgres PASSWORD '{}'", fast_verifier(postgres.password()))).await.map_err(failed)?;
         // Otherwise every copy sets the catalog's hint bits again, and autovacuum analyses it.
         superuser.batch_execute("VACUUM (FREEZE, ANALYZE) pg_attribute, pg_class, pg_depend, pg_proc, pg_type").await.map_err(failed)?;
@@ -55,6 +56,8 @@ impl SchemaTemplate {
         let Self { version, min_client, functions_digest, .. } = self;
         let owner = copy.connect("dedup_owner").await;
         let failed = |source| Error::Sql { what: "initialize a copy of the schema template", source };
+        // Restore the row that a migration inserts. A new home has no prefixes from an older release (`inherited`), and no time up to
+        // which its data is known to be complete (`checkpoint_ms`).
         owner.batch_execute("INSERT INTO dedup.ownership (inherited, checkpoint_ms) VALUES ('{}', 0)").await.map_err(failed)?;
         let sql = "SELECT dedup.init_home($1, $2, '{}', decode($3, 'hex'), $4, $5, $6)";
         owner.execute(sql, &[&home.name, &home.region, &secret_hex, version, min_client, functions_digest]).await.map_err(failed)?;

@@ -1,7 +1,7 @@
 //! The service's metrics. This module and its submodules define all metric names of the crate.
 //!
-//! Each combination of labels has a cell, whose counter is bound to those labels once, so counting a verdict needs no label lookup. Label
-//! values come from limited sets: the configured regions, the registered topics, a limited number of groups, and enums.
+//! Each combination of labels has a counter that is bound to those labels once, so counting a verdict needs no label lookup. Label values
+//! come from limited sets: the configured regions, the registered topics, a limited number of consumer groups, and enums.
 //!
 //! A decision is a verdict with its details. Its tier is where the key was looked up: `Local` (memory), `Hot` (Redis), `Warm` (Postgres) or
 //! `Cold` (an archive of older keys).
@@ -79,7 +79,7 @@ impl VerdictLabel {
             Self::Verdict(Verdict::First) => is_check_or_claim && tier == Tier::Warm,
             Self::Verdict(Verdict::InProgress) => is_check_or_claim && tier == Tier::Warm,
             Self::Verdict(Verdict::Duplicate) => is_check_or_claim,
-            // The archive keeps no fingerprints (hashes of the payload), so it cannot detect a mismatch.
+            // An archived key can be a mismatch too, but that series is created on demand.
             Self::Verdict(Verdict::Mismatch) => is_check_or_claim && tier != Tier::Cold,
             // Few topics can return these verdicts, so their series are created on demand.
             Self::Verdict(Verdict::OutsideWindow | Verdict::Exhausted | Verdict::InDoubt) => false,
@@ -97,7 +97,7 @@ impl VerdictLabel {
 
 const OPS: usize = Op::ALL.len();
 const TIERS: usize = Tier::ALL.len();
-/// The error codes of a valid request that got no verdict ("undecided"), in the order of their cells.
+/// The error codes of a valid request that got no verdict ("undecided"), in the order of their counters.
 const UNDECIDED: [Code; 6] = [
     Code::Overloaded,
     Code::KeyBusy,
@@ -141,10 +141,11 @@ struct TopicMetrics {
     events: Vec<OnceLock<Box<events::EventCounts>>>,
     /// Created on the first duplicate. It is bound to its labels, because an age is recorded for every duplicate key.
     age: OnceLock<BoundHistogram<f64>>,
+    /// The counters of its consumer groups.
     groups: groups::GroupCells,
 }
 
-/// The instruments that the cells are bound to.
+/// The instruments that the counters are bound to.
 struct Instruments {
     decided: Counter<u64>,
     undecided: Counter<u64>,
@@ -156,6 +157,7 @@ pub struct DecisionMetrics {
     region: String,
     homes: Arc<HomeTable>,
     topics_max: usize,
+    /// All counters of each topic.
     cells: RwLock<HashMap<Topic, Arc<TopicMetrics>>>,
     instruments: Instruments,
     groups: groups::GroupMetric,
@@ -289,7 +291,7 @@ impl DecisionMetrics {
         }
     }
 
-    /// Counts the decisions of one group, in both the metrics and the statistics.
+    /// Counts the decisions of one consumer group, in both the metrics and the statistics.
     fn count_runs<'a>(
         &self,
         cells: &TopicMetrics,

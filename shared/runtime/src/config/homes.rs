@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::check::{Checker, LABEL, REGION};
 
-/// One home: a region's Postgres and the key prefixes it owns. The table is the same in all regions.
+/// One home: a region's Postgres and the key prefixes it owns. Every region's TOML file has the same `[[homes]]` entries.
 #[derive(Clone, Debug, Serialize)]
 pub struct HomeConfig {
     /// `name`: shown as `home_region` in responses and metric labels, `[a-z0-9-]{1,32}`, unique. Required.

@@ -1,7 +1,7 @@
 //! Deletes the rows of `dedup.segments` that are no longer needed.
 //!
-//! Each row describes a segment, a partition of the table of keys. Its state is `cold` once an archive has replaced it, which does not need
-//! the row, or `dropped` if its keys expired first. `parted` is false once its tables have been dropped.
+//! Each row describes a segment, a partition of the table of keys. Its state is `cold` once an archive has replaced it, or `dropped` if its
+//! keys have expired. An archive can be read without its segment's row. `parted` is false once the segment's tables have been dropped.
 
 use super::cleanup::{Cleanup, Page};
 use crate::janitor::context::Context;
