@@ -1,7 +1,7 @@
--- Validates and normalizes the arguments of the SQL API (callers.sql), which applications call inside
--- their own transactions. These calls bypass the service, so this file repeats the validation that
--- `dedup_core` does for REST. A key has the form `<region>:<rest>`, unless its topic names a region.
--- An invalid argument raises DD011, and a key of another home raises DD012.
+-- Validates and normalizes the arguments of the SQL API (callers.sql), which applications call
+-- inside their own transactions. These calls bypass the service, so this file repeats the
+-- validation that `dedup_core` does for REST. A key has the form `<region>:<rest>`, unless its
+-- topic names a region. An invalid argument raises DD011, and a key of another home raises DD012.
 
 -- Raises the error for an invalid argument. Callers validate before they write anything.
 CREATE OR REPLACE FUNCTION dedup.reject_argument(argument text, reason text) RETURNS void
@@ -51,10 +51,10 @@ BEGIN
   PERFORM dedup.validate_text(p_argument, p_key, 512, false);
 END $$;
 
--- Returns a key with its region prefix. It parses like `dedup_core::Key`, except that a home does not
--- know the prefixes of other homes. Even if the topic has a default region, it therefore rejects a
--- key that may begin with another home's prefix. p_own_prefixes are this home's prefixes, and
--- p_argument is the name for error messages.
+-- Returns a key with its region prefix. It parses like `dedup_core::Key`, except that a home does
+-- not know the prefixes of other homes. It therefore rejects every key that begins with something
+-- like a prefix but not its own, even if the topic has a default region. p_own_prefixes are this
+-- home's prefixes, and p_argument is the name for error messages.
 CREATE OR REPLACE FUNCTION dedup.full_key(p_argument text, p_key text, p_default_region text,
     p_own_prefixes text[])
   RETURNS text LANGUAGE plpgsql AS $$
@@ -113,7 +113,9 @@ BEGIN
 END $$;
 
 -- Returns the key as the topic stores it, or raises an error. The planner inlines this function, so
--- the common case (printable ASCII that belongs to this home) costs no call.
+-- the common case (printable ASCII that belongs to this home) costs no call. The patterns accept
+-- only printable ASCII that is not blank, and `[!-9;-~]` is any such character but a space or
+-- colon.
 CREATE OR REPLACE FUNCTION dedup.stored_key(p_argument text, p_key text, p_default_region text,
     p_pinned_region text, p_own_prefixes text[]) RETURNS text LANGUAGE sql AS $$
   SELECT CASE
@@ -129,8 +131,8 @@ CREATE OR REPLACE FUNCTION dedup.stored_key(p_argument text, p_key text, p_defau
     ELSE dedup.pinned_key(p_argument, p_key, p_pinned_region, p_own_prefixes)
   END $$;
 
--- Validates the topic, group and window of a call. topic_id is null if the topic does not exist. The
--- topic's revision (change counter) is negative while the topic is being changed.
+-- Validates the topic, group and window of a call. topic_id is null if the topic does not exist.
+-- The topic's revision (change counter) is negative while the topic is being changed.
 CREATE OR REPLACE FUNCTION dedup.validate_scope(topic_id int, revision bigint, topic text, grp text,
     window_ms bigint) RETURNS void
   LANGUAGE plpgsql AS $$
@@ -149,14 +151,16 @@ BEGIN
   END IF;
   IF grp IS NULL OR grp = '' THEN PERFORM dedup.reject_argument('grp', 'must not be empty'); END IF;
   PERFORM dedup.validate_text('grp', grp, 255, false);
+  -- From a second to 365 days, or dedup.forever().
   IF window_ms NOT BETWEEN 1000 AND 31536000000 AND window_ms <> 9223372036854775807 THEN
     PERFORM dedup.reject_argument('window_ms',
       'must be between 1000 and 31536000000 ms, or dedup.forever()');
   END IF;
 END $$;
 
--- Hashes a result, to distinguish a repeated completion from one with another result. It must match
--- `dedup_core::StoredResult::hash`.
+-- Hashes a result, to distinguish a repeated completion from one with another result. Each part is
+-- a tag byte, its length and its bytes. Tag 5 distinguishes a missing body from an empty one. It
+-- must match `dedup_core::StoredResult::hash`.
 CREATE OR REPLACE FUNCTION dedup.result_hash(status int, media text, headers text, body bytea)
   RETURNS uuid LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
@@ -173,7 +177,8 @@ BEGIN
   ) FOR 16), 'hex')::uuid;
 END $$;
 
--- Validates result headers and returns them as stored: JSON without spaces, sorted bytewise by name.
+-- Validates result headers and returns them as stored: JSON without spaces, sorted bytewise by
+-- name.
 CREATE OR REPLACE FUNCTION dedup.headers_text(headers jsonb) RETURNS text
   LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN

@@ -1,12 +1,13 @@
 -- The shared steps of the SQL API, which applications ("SQL callers") use instead of REST; see
 -- callers.sql. These callers keep no state, so each call verifies the server and loads the topic
 -- again. A dedup.context has the home's time and its current partitions (claims/context.sql). A
--- dedup.caller_scope has the settings of one topic and group, and the HMAC pads (`*_inner`, `*_outer`)
--- with which keys, fingerprints and request ids are hashed.
+-- dedup.caller_scope has the settings of one topic and group, and the HMAC pads (`*_inner`,
+-- `*_outer`) with which keys, fingerprints and request ids are hashed.
 
 -- Makes sure that a response survives a crash and a failover. It requires a primary that its
 -- synchronous standbys confirm, and raises synchronous_commit for the caller's transaction.
--- p_timeline is the Postgres timeline, or 0 on a standby. A fence has no room for one above 2047.
+-- p_timeline is the Postgres timeline, or 0 on a standby. A fence (fencing token) has 11 bits for
+-- it, so 2047 is the highest.
 CREATE OR REPLACE FUNCTION dedup.require_durability(p_timeline int) RETURNS boolean
   LANGUAGE plpgsql AS $$
 BEGIN
@@ -34,8 +35,9 @@ BEGIN
   RETURN v_context;
 END $$;
 
--- Loads the topic, and validates the arguments that all keys of a call share. p_window overrides the
--- topic's window. p_is_machine says whether p_topic must be a state machine or an ordinary topic.
+-- Loads the topic, and validates the arguments that all keys of a call share. p_window overrides
+-- the topic's window. p_is_machine says whether p_topic must be a state machine or an ordinary
+-- topic.
 CREATE OR REPLACE FUNCTION dedup.read_scope(p_topic text, p_group text, p_window bigint,
     p_is_machine boolean) RETURNS dedup.caller_scope LANGUAGE plpgsql AS $$
 DECLARE
@@ -58,9 +60,12 @@ BEGIN
   -- The common case, a topic that is not being changed (revision > 0), with the default group and
   -- window, needs no validation.
   IF (v_scope.revision > 0 AND p_group = 'default' AND p_window IS NULL) IS NOT TRUE THEN
+    -- An invalid group can also cause the miss above. Report that first, with a dummy topic id and
+    -- revision.
     IF NOT FOUND THEN PERFORM dedup.validate_scope(0, 1, p_topic, p_group, NULL); END IF;
     PERFORM dedup.validate_scope((v_scope.topic).topic_id, v_scope.revision, p_topic, p_group,
                                  p_window);
+    -- List the group, so that operators can search it for keys.
     IF p_group <> 'default' THEN PERFORM dedup.note_group((v_scope.topic).topic_id, p_group); END IF;
   END IF;
   -- Also accept the region prefixes that `dedup reshard` has moved to other homes, so that the
@@ -73,8 +78,8 @@ BEGIN
 END $$;
 
 -- Returns the time from which a message that was sent at p_sent is too old to be first, because its
--- record may have expired. p_shorter_windows lists the topic's earlier, shorter windows. Returns null
--- without p_sent.
+-- record may have expired. p_shorter_windows lists the topic's earlier, shorter windows. Returns
+-- null without p_sent.
 CREATE OR REPLACE FUNCTION dedup.too_old_at(p_sent timestamptz, p_window bigint,
     p_shorter_windows jsonb, p_now bigint) RETURNS bigint LANGUAGE plpgsql STABLE STRICT AS $$
 DECLARE
@@ -83,9 +88,10 @@ BEGIN
   RETURN dedup.first_until(p_sent, v_window, p_now);
 END $$;
 
--- Decides distinct keys of one topic and group. claims/decide.sql explains the arrays. The SET clause
--- keeps the lock timeout from leaking into the caller's transaction. The 25 ms that service instances
--- use would be too short, because a session also waits while another extends a table's file.
+-- Decides distinct keys of one topic and group. claims/decide.sql explains the arrays. The SET
+-- clause keeps the lock timeout from leaking into the caller's transaction. The 25 ms that service
+-- instances use would be too short, because a session also waits while another extends a table's
+-- file.
 CREATE OR REPLACE FUNCTION dedup.decide_for_caller(p_context dedup.context,
     p_scope dedup.caller_scope, p_group text,
     p_digests uuid[], p_request_hashes bigint[], p_fingerprints int[], p_leases bigint[],

@@ -1,17 +1,19 @@
 -- The entry points of the SQL API for one key: dedup.check, dedup.is_first and dedup.claim. An
 -- application calls them inside its own transaction, so that the key commits or rolls back with its
 -- work (docs/guides/sql-transactions.md). A dedup.answer is the verdict row that the application
--- receives. A dedup.context is the state of the home, and a dedup.caller_scope has the topic's
--- settings and hash keys (caller_scope.sql).
+-- receives, and its fence is a fencing token. A dedup.context is the state of the home, and a
+-- dedup.caller_scope has the topic's settings and hash keys (caller_scope.sql).
 --
 -- The role dedup_app may call check, is_first, check_many, claim, complete, release, extend,
--- apply_event, issue_tokens, next_ids and forever. Their result columns may be added to, never removed.
--- The first four have a separate overload with sent_at, because a default would make calls ambiguous.
--- Each function sets jit = off, because the planner overestimates the one-row tables.
+-- apply_event, issue_tokens, next_ids and forever. Their result columns may be added to, never
+-- removed. check, is_first, check_many and claim have a separate overload with sent_at, because a
+-- default would make calls ambiguous. The SET clauses force index scans, because a plan that is
+-- cached while a partition is empty would later read all of it. They disable JIT, which inflated
+-- cost estimates would trigger.
 --
 -- Every error aborts the caller's transaction, so nothing is half done:
---   DD002  the home is suspended, its schema is incomplete, or it cannot issue fences on this timeline
---   DD003  no synchronous standby has recently confirmed this primary, as after a failover: try again
+--   DD002  the home is suspended, its schema is incomplete, or its Postgres timeline is unusable
+--   DD003  no synchronous standby has confirmed this primary lately, as after a failover: try again
 --   DD010  there is no such topic in this home
 --   DD011  an argument is missing or not valid (COLUMN names it)
 --   DD012  the key or claim token belongs to another home or shard (DETAIL names the shard)
@@ -22,7 +24,7 @@
 --   DD017  is_first only: in_doubt
 --   DD018  token-unknown: the topic accepts only issued keys, and this key is not one
 --   DD019  keys-not-issued: the topic does not use issued keys
---   DD020  lease-lost: the token's fence is not the current one
+--   DD020  lease-lost: the claim token no longer owns the key
 --   DD021  already-completed, with another outcome or result
 --   55P03  key-busy: another open transaction has locked this key, or the home is overloaded:
 --          roll back and try again
@@ -31,8 +33,8 @@
 --   25006  this is a standby
 --   XX001  an archive of this home cannot be read: no verdict for this key
 
--- Decides one check or claim. It validates all arguments before it writes anything. p_window overrides
--- the topic's window, and p_sent is the time at which the message was sent.
+-- Decides one check or claim. It validates all arguments before it writes anything. p_window
+-- overrides the topic's window, and p_sent is the time at which the message was sent.
 CREATE OR REPLACE FUNCTION dedup.decide_single(p_is_claim boolean, p_topic text, p_key text,
     p_group text, p_fingerprint text, p_window bigint, p_sent timestamptz,
     p_request_id text DEFAULT NULL, p_owner text DEFAULT NULL, p_lease bigint DEFAULT NULL)
@@ -57,6 +59,8 @@ BEGIN
     v_scope.window_ms,
     dedup.fingerprint_of(v_scope.fingerprint_outer, v_scope.fingerprint_inner, p_fingerprint),
     /* topic: */ 1, NULL, NULL, NULL, p_group, v_key, NULL)::dedup.request;
+  -- This topic accepts only keys that dedup has issued (tokens.sql). The record must last as long
+  -- as the key is valid.
   IF dedup.takes_issued_keys((v_scope.topic).rules) THEN
     v_request.keep_until := dedup.issued_until(p_topic, v_scope.generation, v_key);
   END IF;
@@ -77,7 +81,7 @@ BEGIN
                               v_decided.others[1]);
   IF p_is_claim AND v_response.verdict = 'first' THEN
     -- In observe mode, every verdict is `first`, and would_be has the real one. A caller that would
-    -- not have been first gets a token that finishes nothing.
+    -- not have been first gets a token with fence 0, which finishes nothing.
     v_response.claim_token := dedup.claim_token(p_topic, p_group, v_request.digest,
       CASE WHEN v_response.would_be <> 'first' THEN 0
            ELSE coalesce(v_decided.fences[1], (v_decided.others[1].fact).fence) END);
@@ -153,8 +157,8 @@ BEGIN
     dedup.decide_single(false, topic, key, grp, fingerprint, window_ms, sent_at));
 END $$;
 
--- Reserves the key for a lease. The verdict `first` comes with a claim token, which the functions in
--- callers_finish.sql and the REST API both accept.
+-- Claims the key for the time of a lease. The verdict `first` comes with a claim token, which the
+-- functions in callers_finish.sql and the REST API both accept.
 CREATE OR REPLACE FUNCTION dedup.claim(topic text, key text,
     grp text DEFAULT 'default', fingerprint text DEFAULT NULL, request_id text DEFAULT NULL,
     owner text DEFAULT NULL, lease_ms bigint DEFAULT NULL, window_ms bigint DEFAULT NULL)

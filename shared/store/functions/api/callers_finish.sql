@@ -1,10 +1,11 @@
--- dedup.complete, dedup.release and dedup.extend, which an application calls with a claim token inside
--- its own transaction. "Finish" stands for any of the three. A dedup.finish_item is the request, a
--- dedup.finish_row is its outcome from claims/finish.sql, and a dedup.settled is the row that the
--- application receives. callers.sql lists the SQLSTATEs.
+-- dedup.complete, dedup.release and dedup.extend, which an application calls with a claim token
+-- inside its own transaction. "Finish" stands for any of the three. A dedup.finish_item is the
+-- request, a dedup.finish_row is its outcome from claims/finish.sql, and a dedup.settled is the row
+-- that the application receives. A token names its claim by the key's digest (hash) and a fence
+-- (fencing token). callers.sql lists the SQLSTATEs.
 
--- Validates a result and adds it to a request. One that is too large is omitted, and the claim is
--- still completed. As in REST, its size excludes JSON punctuation.
+-- Validates a result and adds it to a request. One above 64 KiB is omitted, and the claim is still
+-- completed. As in REST, its size excludes JSON punctuation.
 CREATE OR REPLACE FUNCTION dedup.with_valid_result(p_request dedup.finish_item, p_status int,
     p_media_type text, p_headers jsonb, p_body bytea)
   RETURNS dedup.finish_item LANGUAGE plpgsql AS $$
@@ -40,8 +41,8 @@ BEGIN
                   dedup.row_without_record(1, 'busy'));
 END $$;
 
--- Raises the error for an operation that was not applied. An error aborts the caller's transaction, so
--- the effect in it cannot commit.
+-- Raises the error for an operation that was not applied. An error aborts the caller's transaction,
+-- so the effect in it cannot commit.
 CREATE OR REPLACE FUNCTION dedup.raise_finish_error(p_row dedup.finish_row, p_token_fence bigint)
   RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -71,8 +72,8 @@ BEGIN
       ELSE 'Roll back: you no longer own this key. Claim it again and act on the new verdict.' END;
 END $$;
 
--- Completes, releases or extends one claim. p_operation is complete, extend, release, or the kind of
--- a release (no_effect or not_started).
+-- Completes, releases or extends one claim. p_operation is complete, extend, release, or the kind
+-- of a release (no_effect or not_started).
 CREATE OR REPLACE FUNCTION dedup.finish_single(p_operation text, p_token text, p_failed boolean,
     p_lease bigint, p_note text, p_status int, p_media text, p_headers jsonb, p_body bytea)
   RETURNS dedup.settled LANGUAGE plpgsql AS $$
@@ -87,9 +88,9 @@ BEGIN
     INTO v_request.topic, v_request.grp, v_request.digest, v_request.fence,
          v_request.failed, v_request.note
     FROM dedup.read_token(p_token) token;
-  -- Start with the response for a call that changes nothing in a topic in observe mode, where every
-  -- verdict is `first`. A caller whose real verdict was another one has a token with fence 0, which
-  -- no record has.
+  -- In a topic in observe mode, every claim gets `first`. If its real verdict was another one, its
+  -- token has fence 0, and this call must succeed without changing anything. Prepare that response
+  -- first. A lost lease in such a topic gets it too.
   v_response.enforced := false;
   v_response.replayed := false;
   v_response.state := CASE p_operation WHEN 'complete' THEN 'done' WHEN 'extend' THEN 'in_progress'
@@ -106,6 +107,7 @@ BEGIN
   END IF;
   PERFORM dedup.validate_text('note', p_note, 4096, true);
   IF p_operation = 'extend' THEN
+    -- The limit is at most a day, even if the topic was deleted.
     PERFORM dedup.validate_lease(p_lease, least(v_settings.lease_max_ms, 86400000));
     v_request.lease_ms := coalesce(p_lease, v_settings.lease_ms);
     IF v_request.lease_ms IS NULL THEN
@@ -115,6 +117,7 @@ BEGIN
     v_request := dedup.with_valid_result(v_request, p_status, p_media, p_headers, p_body);
   END IF;
   v_row := dedup.finish_for_caller(v_context, p_operation, v_request);
+  -- These statuses are successes. The last two end a verification (claims/verify.sql).
   IF v_row.status NOT IN ('done', 'released', 'extended', 'replayed', 'happened', 'unverified') THEN
     IF dedup.is_observed(v_settings.rules) THEN RETURN v_response; END IF;
     PERFORM dedup.raise_finish_error(v_row, v_request.fence);

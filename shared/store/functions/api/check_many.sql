@@ -1,5 +1,5 @@
--- dedup.check_many checks up to 1,000 keys inside an application's own transaction. callers.sql lists
--- the errors. The entry points at the end call dedup.check_batch, which validates the keys
+-- dedup.check_many checks up to 1,000 keys inside an application's own transaction. callers.sql
+-- lists the errors. The entry points at the end call dedup.check_batch, which validates the keys
 -- (parse_batch), decides them (decide_rounds) and builds the responses.
 --
 -- An item is a position in `keys`, from 1. A dedup.context is the state of the home, and a
@@ -24,6 +24,7 @@ BEGIN
   ELSIF cardinality(p_sent) <> cardinality(p_keys) THEN
     PERFORM dedup.reject_argument('sent_at', 'must have the same length as keys');
   END IF;
+  -- OFFSET 0 makes the planner validate each key once, instead of at every use.
   SELECT array_agg(stored.key),
          array_agg(dedup.digest_in_scope(p_scope.digest_outer, p_scope.digest_inner, stored.key))
     INTO keys, digests
@@ -63,9 +64,10 @@ END $$;
 -- Decides all items. dedup.decide_keys needs distinct keys, so a repeated key takes several rounds:
 -- round n decides the nth occurrence of each key.
 --
--- Returns, by item, the fence of a new key or else its decision. An item has neither if an earlier
--- round found its key locked, so a key is waited for only once. p_random_hash replaces a request id.
--- Each item uses p_random_hash XOR item, so that a repeated key is a duplicate and not a retry.
+-- Returns, by item, the fence (fencing token) of a new key or else its decision. An item has
+-- neither if an earlier round found its key locked, so a key is waited for only once. p_random_hash
+-- replaces a request id. Each item uses p_random_hash XOR item, so that a repeated key is a
+-- duplicate and not a retry.
 CREATE OR REPLACE FUNCTION dedup.decide_rounds(p_context dedup.context, p_scope dedup.caller_scope,
     p_group text, p_random_hash bigint, p_keys text[], p_digests uuid[], p_fingerprints int[],
     p_first_until bigint[], p_keep_until bigint[],
@@ -121,8 +123,8 @@ BEGIN
 END $$;
 
 -- Chooses the earlier item to which the response for a repeated key points, in its field of_index.
--- p_items all have that key. It is the first one that was granted the key, or else the first that
--- found its record.
+-- p_items all have that key. It is the earliest one that got the verdict `first`, or else the
+-- earliest that found a record.
 CREATE OR REPLACE FUNCTION dedup.source_item(p_items int[], p_fences bigint[],
     p_decisions dedup.decision[]) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
@@ -153,7 +155,7 @@ DECLARE
   v_random_hash  bigint := dedup.random_request_hash();
   v_fences       bigint[];
   v_decisions    dedup.decision[];
-  -- In most topics, the responses for new keys differ only in key and fence, so they share a template.
+  -- In most topics, the responses for new keys differ only in key and fence: use a template.
   v_is_uniform   boolean := dedup.takes_any_key((v_scope.topic).rules);
   v_fence_prefix bigint := dedup.fence_prefix(v_context.epoch, v_context.timeline);
   v_template     dedup.answer := dedup.first_response(NULL, v_fence_prefix, v_context.now_ms,

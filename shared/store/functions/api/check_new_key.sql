@@ -1,15 +1,18 @@
 -- The fast path that dedup.check and dedup.is_first (callers.sql) try first. It handles only a key
 -- that has no record yet, in a topic without special policies. Every other case is left to
 -- dedup.decide_single. A record is stored under the key's digest (a hash), either in a segment (a
--- partition of dedup.claims) or in an archive. The layout is the list of those segments and archives.
+-- partition of dedup.claims) or in an archive. The layout is the list of those segments and
+-- archives.
 --
 -- Postgres sets up every expression of a statement in each transaction, even those that it does not
--- evaluate. Optional arguments therefore have statements of their own.
+-- evaluate. Optional arguments therefore have statements of their own. v_ready and v_count only
+-- discard results, because an assignment is faster than PERFORM.
 
--- Returns the current state of the home and the topic, but only if a new key needs nothing but its row
--- in dedup.claims: the topic has no special policy, no new segment is being opened
+-- Returns the current state of the home and the topic, but only if a new key needs nothing but its
+-- row in dedup.claims: the topic has no special policy, no new segment is being opened
 -- (janitor/rotate.sql), and dedup.topic_use, the upper bound for the expiry of the topic's records,
--- already covers the window. Call it after dedup.lock_layout.
+-- already covers the window. A negative revision means that the topic is being changed. Call it
+-- after dedup.lock_layout.
 CREATE OR REPLACE FUNCTION dedup.plain_topic_state(p_topic text, p_group text, p_now bigint)
   RETURNS TABLE (current_segment int, last_segment int, origin_ms bigint, archives int[], home text,
     epoch int, timeline int, timeline_boot timestamptz, prefixes text[], shards jsonb, topic_id int,
@@ -28,14 +31,15 @@ CREATE OR REPLACE FUNCTION dedup.plain_topic_state(p_topic text, p_group text, p
      AND t.keep_key <> 'always' AND dedup.takes_any_key(t.rules)
      AND layout.next_segment IS NULL AND h.suspended IS NULL
      AND dedup.is_verified(h.tableoid, h.verified_table, h.verified_start)
+     -- OFFSET 0 keeps this an index probe, instead of a join.
      AND EXISTS (SELECT FROM dedup.topic_use topic_usage
                   WHERE topic_usage.topic_id = t.topic_id
                     AND topic_usage.live_until_ms >= dedup.after(p_now, t.window_ms)
                  OFFSET 0) $$;
 
--- Records a new key as done, and returns its fence. In any other case it changes nothing and
--- returns a null fence. `key` comes back as the topic stores it, and `origin` is the segment's base
--- time, to which the row's stored times are relative.
+-- Records a new key as done, and returns its fence (fencing token). In any other case it changes
+-- nothing and returns a null fence. `key` comes back as the topic stores it, and `origin` is the
+-- segment's base time, to which the row's stored times are relative.
 CREATE OR REPLACE FUNCTION dedup.check_new_key(p_topic text, INOUT key text, p_group text,
     p_fingerprint text, p_sent timestamptz, OUT fence bigint, OUT now bigint, OUT window_ms bigint,
     OUT origin bigint) LANGUAGE plpgsql SET lock_timeout = '100ms' AS $$
@@ -55,6 +59,8 @@ BEGIN
     END IF;
   END IF;
   now := dedup.now_ms();
+  -- With forget_count, the insert detects that an operator has deleted a key meanwhile. It must be
+  -- read no later than the epoch (claims/insert.sql).
   SELECT *, pg_sequence_last_value('dedup.forgotten') AS forget_count
     INTO v_state FROM dedup.plain_topic_state(p_topic, p_group, now);
   IF NOT FOUND THEN RETURN; END IF;
@@ -77,7 +83,8 @@ BEGIN
       dedup.fingerprint_of(v_state.fingerprint_outer, v_state.fingerprint_inner, p_fingerprint)];
   END IF;
   v_digests := ARRAY[dedup.digest_in_scope(v_state.digest_outer, v_state.digest_inner, key)];
-  -- Look for a record. The bound on segment_id skips the empty segments that were created in advance.
+  -- Look for a record. The bound on segment_id skips the empty segments that were created in
+  -- advance.
   PERFORM FROM dedup.claims existing
     WHERE existing.segment_id <= v_state.last_segment AND existing.digest = v_digests[1];
   IF FOUND OR cardinality(v_state.archives) > 0

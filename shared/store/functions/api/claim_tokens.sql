@@ -1,11 +1,11 @@
--- Encodes and decodes claim tokens: the signed strings with which callers complete, release or extend
--- a claim. dedup.claim issues them, and callers_finish.sql reads them. The format is that of the
--- service, so a token works in both SQL and REST. A token identifies its claim by the digest (the hash
--- under which the key is stored) and the fence.
+-- Encodes and decodes claim tokens: the signed strings with which callers complete, release or
+-- extend a claim. dedup.claim issues them, and callers_finish.sql reads them. The format is that of
+-- the service, so a token works in both SQL and REST. A token identifies its claim by the digest
+-- (the hash under which the key is stored) and the fence (fencing token).
 
 -- Decodes the end of a claim token: the topic's length, the topic and the group. Tokens of release
--- 0.1.0-alpha have the topic alone, and give a null group. If both formats fit, the one that names an
--- existing topic applies.
+-- 0.1.0-alpha have the topic alone, and give a null group. If both formats fit, the old one applies
+-- only if it alone names an existing topic.
 CREATE OR REPLACE FUNCTION dedup.token_scope(p_bytes bytea, OUT topic text, OUT grp text)
   LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -16,6 +16,7 @@ BEGIN
     topic := convert_from(substring(p_bytes FROM 2 FOR v_topic_length), 'UTF8');
     grp := coalesce(
       nullif(convert_from(substring(p_bytes FROM 2 + v_topic_length), 'UTF8'), ''), 'default');
+    -- In the old format, the first byte is a character of the topic's name.
     IF v_topic_length < ascii('-') THEN RETURN; END IF;   -- no topic name begins with this byte
     IF EXISTS (SELECT FROM dedup.topics t WHERE t.name = topic)
       OR NOT EXISTS (SELECT FROM dedup.topics t WHERE t.name = v_legacy_topic) THEN RETURN; END IF;
@@ -44,8 +45,9 @@ BEGIN
            AS raw) payload);
 END $$;
 
--- Validates and decodes a claim token of this home. Its bytes are the digest (16), the fence (8), the
--- length of the home's name (1), that name, the part that token_scope decodes, and the MAC (12).
+-- Validates and decodes a claim token of this home. Its bytes are the digest (16), the fence (8),
+-- the length of the home's name (1), that name, the part that token_scope decodes, and the MAC
+-- (12).
 CREATE OR REPLACE FUNCTION dedup.read_token(p_token text, OUT topic text, OUT grp text,
     OUT digest uuid, OUT fence bigint)
   LANGUAGE plpgsql STABLE AS $$
@@ -60,11 +62,13 @@ BEGIN
   SELECT home_row.name, home_row.token_inner, home_row.token_outer
     INTO v_this_home
     FROM dedup.home home_row;
+  -- Unpadded base64 never has a length of 4n + 1. rpad restores the padding.
   IF octet_length(p_token) < 1024 AND p_token COLLATE "C" ~ E'^dc1\\.[A-Za-z0-9_-]*$'
     AND octet_length(p_token) % 4 <> 1 THEN
     v_raw := decode(rpad(translate(substr(p_token, 5), '-_', '+/'),
                          (octet_length(p_token) - 1) / 4 * 4, '='), 'base64');
-    -- Only the canonical encoding is valid: the bits that decoding ignores must be zero.
+    -- Only the canonical encoding is valid: the bits that decoding ignores must be zero. 37 bytes
+    -- is the size of the fixed fields.
     IF octet_length(v_raw) > 37
       AND 'dc1.' || translate(encode(v_raw, 'base64'), E'+/=\n', '-_') = p_token THEN
       v_body := substring(v_raw FOR octet_length(v_raw) - 12);
@@ -78,7 +82,7 @@ BEGIN
                              v_token_home, v_this_home.name),
             HINT = 'Connect to the database of that home, or use the REST API.';
         END IF;
-        v_topic_offset := 25 + get_byte(v_body, 24);   -- the zero-based offset of the topic's length
+        v_topic_offset := 25 + get_byte(v_body, 24);   -- of the topic's length, counted from 0
         SELECT * INTO topic, grp FROM dedup.token_scope(substring(v_body FROM v_topic_offset + 1));
         digest := encode(substring(v_body FOR 16), 'hex')::uuid;
         fence := ('x' || encode(substring(v_body FROM 17 FOR 8), 'hex'))::bit(64)::bigint;

@@ -1,14 +1,14 @@
--- Completes a batch of claims of any topics, which a service instance sends to the keys' own home.
--- One update completes the claims that are running in the current segment, the partition of
--- dedup.claims that receives new keys. claims/finish.sql handles the others. A claim is identified by
--- its digest (the hash of its key) and its fence.
+-- Completes a batch of claims of any topics, for a service instance. One update completes the
+-- claims that are running in the current segment, the partition of dedup.claims that receives new
+-- keys. claims/finish.sql handles the others. A claim is identified by its digest (the hash of its
+-- key) and its fence (fencing token).
 --
 -- p_records and v_records are flat arrays with six values per claim that the update completed: the
 -- request's position, and the row's request_hash, fingerprint, first_seen, expires and meta (its
 -- state bits). The two times are offsets from the segment's base time, origin_ms (base/clock.sql).
 
--- Deletes the texts (group, key, owner and note) of the claims in p_records. If a topic keeps its keys,
--- their texts move to rows of their own instead (claims/texts.sql).
+-- Deletes the texts (group, key, owner and note) of the claims in p_records. If a topic keeps its
+-- keys, their texts move to rows of their own instead (claims/texts.sql).
 CREATE OR REPLACE FUNCTION dedup.delete_or_keep_texts(p_records bigint[], p_keeps_keys boolean[],
     p_digests uuid[], p_fences bigint[], p_topic_of int[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -34,7 +34,8 @@ DECLARE
   v_expires bigint[];
   v_keep_ms bigint[];
 BEGIN
-  -- Skip this if every request was completed and no topic limits how long results are kept.
+  -- Pass on only the hashes of the claims in p_records, with their time limits. That is unnecessary
+  -- if every request was completed and no topic limits how long results are kept (-1).
   IF cardinality(p_records) < 6 * cardinality(p_digests) OR 0 <= ANY (p_keep_results_ms) THEN
     v_hashes := array_fill(NULL::uuid, ARRAY[cardinality(p_digests)]);
     v_expires := array_fill(NULL::bigint, ARRAY[cardinality(p_digests)]);
@@ -50,11 +51,11 @@ BEGIN
     v_expires, v_keep_ms, v_hashes, p_statuses, p_omitted, p_media_types, p_headers, p_bodies);
 END $$;
 
--- The entry point. It returns no row for a claim that the update completes: the instance builds that
--- record from the call's last row, which instances.sql explains.
+-- The entry point. It returns no row for a claim that the update completes: the instance builds
+-- that record from the call's last row, which instances.sql explains.
 --   p_home to p_is_shared          as in decide_batch.sql. Unlike there, a call with the status
---                                  `blocked` may have applied the requests for which it has a result
---   p_topics to p_keep_results_ms  by topic. An earlier call returned these settings with p_version.
+--                                  `blocked` may have applied the requests that have a result
+--   p_topics to p_keep_results_ms  by topic, as an earlier call returned them with p_version.
 --                                  They are read again if that is outdated
 --   p_digests to p_bodies          by request and sorted by digest, the fields of dedup.finish_item
 CREATE OR REPLACE FUNCTION dedup.complete_v1(p_home uuid, p_secret bytea, p_not_after bigint,
@@ -79,6 +80,7 @@ DECLARE
   v_requests         dedup.finish_item[];
   v_rows             dedup.finish_row[];
 BEGIN
+  -- Skip the verification if nothing has changed since the call that returned p_version.
   SELECT * INTO v_context
     FROM dedup.unchanged_context(p_version, p_server_start, p_incarnation, v_now)
    WHERE v_now <= p_not_after;
@@ -86,7 +88,8 @@ BEGIN
     v_context := dedup.read_context(true);
     v_status := dedup.rejection(v_context, p_home, p_secret, p_not_after);
     v_verified_version := v_context.version;
-    -- A topic may have been deleted since its claims were granted.
+    -- A topic may have been deleted since its keys were claimed. OFFSET 0 keeps each lookup an
+    -- index probe, instead of a join.
     SELECT array_agg(t.keep_key = 'always' IS TRUE ORDER BY given.ordinal),
            array_agg(coalesce(t.keep_results_ms, -1) ORDER BY given.ordinal)
       INTO p_keeps_keys, p_keep_results_ms
@@ -98,9 +101,10 @@ BEGIN
   IF v_status IS NULL THEN
     v_stored_now := dedup.t_in(v_context.origin_ms, v_context.now_ms);
     BEGIN
-      -- The digests are sorted, so width_bucket finds a row's request by binary search. A fence
-      -- below floor_fence may be from before its topic or group was forgotten, so claims/finish.sql
-      -- handles it.
+      -- The digests are sorted, so width_bucket finds a row's request by binary search. A claim
+      -- with a fence below floor_fence may be void, because an operator has deleted all keys of its
+      -- topic or group, so claims/finish.sql handles it. A receipt identifies the consumer's inbox
+      -- table, and is stored in place of the request hash.
       WITH completed AS (
         UPDATE dedup.claims claim
            SET meta = dedup.with_receipt(
@@ -114,7 +118,8 @@ BEGIN
            AND claim.fence = p_fences[width_bucket(claim.digest, p_digests)]
            AND claim.fence >= v_context.floor_fence
            AND dedup.is_running(claim.meta)
-           -- After its lease or window, a claim may be held in doubt and need a new window.
+           -- After its lease or window, a claim may be held in doubt and need a new window, so
+           -- claims/finish.sql handles that too.
            AND v_stored_now < least(claim.ends, claim.expires)
         RETURNING claim.*)
       SELECT ARRAY(

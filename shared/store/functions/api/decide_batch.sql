@@ -1,5 +1,5 @@
--- Decides a batch of checks and claims of any topics, which a service instance sends to the keys' own
--- home when its caches have no verdict. dedup.decide_v4 verifies the call, and dedup.decide_keys
+-- Decides a batch of checks and claims of any topics, which a service instance sends when its
+-- caches have no verdict. dedup.decide_v4 verifies the call, and dedup.decide_keys
 -- (claims/decide.sql) does the work. The call returns a row for each dedup.decision, which is the
 -- outcome for a key that is neither new nor a simple duplicate, and a last row for the call itself.
 -- instances.sql explains that row, and the arguments p_home to p_not_after.
@@ -17,16 +17,16 @@ CREATE OR REPLACE FUNCTION dedup.batch_decision_rows(p_decisions dedup.decision[
          NULL::bigint[], NULL::bigint[], NULL::uuid, NULL::timestamptz, NULL::int[], NULL::bigint[]
     FROM dedup.decision_rows(p_decisions) decided $$;
 
--- The entry point. It returns no row for a new key or a simple duplicate: the instance builds their
--- records from `fences` and `done` in the call's last row. The times in `done` are offsets from
--- that row's origin_ms.
---   p_version to p_incarnation  identify the home's state when an earlier call verified it and all these
---                               topics, or are null. If that state has changed, the call verifies again
---   p_is_shared                 the call combines large batches of any topics. If a key is locked or
---                               a topic has changed, it changes nothing and has the status `blocked`
+-- The entry point. It returns no row for a new key or a simple duplicate (completed, without a
+-- result). The instance builds their records from `fences` (fencing tokens) and `done` in the
+-- call's last row. The times in `done` are offsets from that row's origin_ms.
+--   p_version to p_incarnation  the home's state when an earlier call verified it and all these
+--                               topics, or null. If that state has changed, the call verifies again
+--   p_is_shared                 the call combines large batches. If a key is locked or a topic has
+--                               changed, it writes nothing and returns `blocked`
 --   p_topic_ids                 needed only together with p_version
---   p_last_grant                until this time, dedup.topic_use (the bound on each topic's expiries)
---                               covers the windows of this call, and needs no update
+--   p_last_grant                a key accepted by this time expires within its topic's bound
+--                               in dedup.topic_use. A later call verifies, and raises the bound
 -- claims/decide.sql explains the other arguments.
 CREATE OR REPLACE FUNCTION dedup.decide_v4(p_home uuid, p_secret bytea, p_not_after bigint,
     p_version uuid, p_server_start timestamptz, p_incarnation int, p_is_shared boolean,

@@ -1,7 +1,7 @@
 -- The entry point through which a service instance applies a batch of state machine events. It
--- verifies the call, and machines/apply.sql does the work. An event moves an entity, such as an order,
--- from one state to another. Each machine is stored as a row of dedup.topics, and a dedup.machines
--- holds the settings, windows and definitions of the machines in one call.
+-- verifies the call, and machines/apply.sql does the work. An event moves an entity, such as an
+-- order, from one state to another. Each machine is stored as a row of dedup.topics, and a
+-- dedup.machines holds the settings, windows and definitions of the machines in one call.
 
 -- Loads the machines. Returns null unless each has the revision (change counter) that the instance
 -- knows.
@@ -41,14 +41,14 @@ BEGIN
     dedup.apply_separately(dedup.with_locations(p_context, p_locations), p_machines, p_events));
 END $$;
 
--- Applies events that are sorted by entity, and are in order within each entity. instances.sql explains
--- the first three arguments and the results up to `confirmed`. claims/decide.sql explains p_filters to
--- p_locations.
+-- Applies events that are sorted by entity, and are in order within each entity. instances.sql
+-- explains the first three arguments and the results up to `confirmed`. claims/decide.sql explains
+-- p_filters to p_locations.
 --
 -- results and fences have one element per event. An event's record is the row of dedup.claims that
--- deduplicates its id. For a new record, only its fence is returned. The instance builds the record
--- from the fence, its result's at_ms, and origin_ms, the base time to which stored times are
--- relative.
+-- deduplicates its id. For a new record, only its fence (fencing token) is returned. The instance
+-- builds the record from the fence, its result's at_ms, and origin_ms, the base time to which
+-- stored times are relative.
 CREATE OR REPLACE FUNCTION dedup.apply_events_v2(p_home uuid, p_secret bytea, p_not_after bigint,
     p_machines text[], p_revisions bigint[], p_filters uuid[], p_candidates uuid[], p_locations int[],
     p_events dedup.incoming_event[], OUT status text, OUT as_of bigint, OUT incarnation int,

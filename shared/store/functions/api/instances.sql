@@ -1,21 +1,24 @@
--- The conventions and helpers that all calls from service instances share, and dedup.finish_v3, with
--- which instances release and extend claims. A dedup.context is the state of the home at the start of
--- a call (claims/context.sql). A dedup.decision has a request's position in its batch, the key's
--- decoded record (a dedup.fact), and the previous attempt if the request replaced one.
+-- The conventions and helpers that all calls from service instances share, and dedup.finish_v3,
+-- with which instances release and extend claims. A dedup.context is the state of the home at the
+-- start of a call (claims/context.sql). A dedup.decision has a request's position in its batch, the
+-- key's decoded record (a dedup.fact), and the previous attempt if the request replaced one.
 --
 -- Each call is one statement, and so one round trip. p_home and p_secret identify the home and
--- deployment that the instance expects, and p_not_after is the deadline on the home's clock. The call
--- returns rows for its items and then one row for itself:
---   status       ok, or why nothing was done: wrong-home, too-late, or stale-topics if the instance's
---                copy of a topic is outdated
---   as_of        the end of the log of forgotten keys, so that a later forget invalidates cached results
+-- deployment that the instance expects, and p_not_after is the deadline on the home's clock. The
+-- call returns rows for its items and then one row for itself:
+--   status       ok, or why nothing was done: wrong-home, too-late, or stale-topics if the
+--                instance's copy of a topic is outdated
+--   as_of        the last position in the log of keys that operators have deleted. A later entry
+--                for a key invalidates the result that the instance caches from this call
 --   incarnation  a number that rises with every failover or restore (base/home.sql)
 --   home_ms      the home's time
 --   confirmed    false if no required standby has confirmed this primary (base/confirmed.sql)
 
 -- Turns decisions into the rows that an instance receives. It adds the claim's owner and previous
 -- attempt, which dedup.text_of reads (claims/texts.sql), and the stored result, and looks each up
--- only for the records that can have one.
+-- only for the records that can have one. OFFSET 0 keeps those conditions inside the subqueries,
+-- where they skip the lookup. kind_granted marks a record that this call wrote with the verdict
+-- `first`.
 CREATE OR REPLACE FUNCTION dedup.decision_rows(p_decisions dedup.decision[])
   RETURNS SETOF dedup.decide_row LANGUAGE sql STABLE AS $$
   SELECT decided.item, (decided.rec).kind, (decided.rec).fence, (decided.rec).request_hash,
@@ -65,6 +68,7 @@ END $$;
 
 -- Applies one operation to claims: complete, extend, one of the releases in claims/release.sql, or
 -- not_happened, which reports that the work of a key in doubt never ran (claims/verify.sql).
+-- Batches of completions have a faster call in complete_batch.sql.
 CREATE OR REPLACE FUNCTION dedup.finish_v3(p_home uuid, p_secret bytea, p_not_after bigint,
     p_operation text, p_requests dedup.finish_item[])
   RETURNS dedup.finish_row[] LANGUAGE plpgsql SECURITY DEFINER

@@ -4,7 +4,7 @@
 -- found it as a row or in an archive, or why there is none. base/record.sql explains a record's
 -- `meta`, `ends` and `expires`.
 
--- Converts a home time in ms to a timestamp. Forever becomes null.
+-- Converts a home time in ms to a timestamp. The greatest bigint means forever, and becomes null.
 CREATE OR REPLACE FUNCTION dedup.as_timestamp(ms bigint) RETURNS timestamptz
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT CASE WHEN ms = 9223372036854775807 THEN NULL ELSE to_timestamp(ms / 1000::float8) END $$;
@@ -43,9 +43,9 @@ BEGIN
   RETURN v_response;
 END $$;
 
--- The response to a request whose key has a granted, found or archived record. p_rules are the topic's
--- policy bits, and p_previous describes the attempt that a grant replaced. A retry of the request that
--- was granted the key gets `first` again, with `replayed` set.
+-- The response to a request whose key has a granted, found or archived record. p_rules are the
+-- topic's policy bits, and p_previous describes the attempt that a new record replaced. A retry of
+-- the request that got `first` gets it again, with `replayed` set.
 CREATE OR REPLACE FUNCTION dedup.record_response(p_record dedup.fact, p_request dedup.request,
     p_rules int, p_previous jsonb) RETURNS dedup.answer LANGUAGE plpgsql AS $$
 DECLARE
@@ -120,7 +120,7 @@ BEGIN
 END $$;
 
 -- Returns the response to a request and counts its verdict, or raises its error. A new key has
--- p_fence, and any other has p_decision.
+-- p_fence (its fencing token), and any other has p_decision.
 CREATE OR REPLACE FUNCTION dedup.respond(p_context dedup.context, p_topic dedup.topic_state,
     p_request dedup.request, p_fence bigint, p_decision dedup.decision)
   RETURNS dedup.answer LANGUAGE plpgsql AS $$

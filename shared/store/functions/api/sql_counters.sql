@@ -2,26 +2,26 @@
 -- because they bypass the service and its metrics. Their calls increment the counters, and service
 -- instances read them for metrics and statistics (stats/record.sql).
 --
--- Each topic has two sequences. Unlike a row, a sequence is not locked until the commit, and keeps its
--- value when the caller rolls back, as many do after a duplicate. Topics beyond the first 300 share the
--- pair with number 0. Do not make them UNLOGGED: Postgres 15.18 can leave such a sequence corrupt on a
--- promoted standby, and every call would then fail.
+-- Each topic has two sequences. Unlike a row, a sequence is not locked until the commit, and keeps
+-- its value when the caller rolls back, as many do after a duplicate. Topics beyond the first 300
+-- share the pair with number 0. Do not make them UNLOGGED: Postgres 15.18 can leave such a sequence
+-- corrupt on a promoted standby, and every call would then fail.
 
--- Returns the sequence that counts a verdict for the topic with the id p_topic. Returns null if that
--- verdict is not counted or the transaction is read-only. nextval(NULL) does nothing.
+-- Returns the sequence that counts a verdict for the topic with the id p_topic. Returns null if
+-- that verdict is not counted or the transaction is read-only. nextval(NULL) does nothing.
 CREATE OR REPLACE FUNCTION dedup.sql_counter(p_topic int, p_verdict text) RETURNS regclass
   LANGUAGE sql STABLE AS $$
   SELECT CASE WHEN current_setting('transaction_read_only') = 'off' THEN
     coalesce(to_regclass('dedup.sql_' || p_verdict || '_' || p_topic::text),
              to_regclass('dedup.sql_' || p_verdict || '_0')) END $$;
 
--- The verdict as the service's metrics count it.
+-- The verdict as the service's metrics count it. In observe mode, would_be has the real one.
 CREATE OR REPLACE FUNCTION dedup.counted_verdict(p_response dedup.answer) RETURNS text
   LANGUAGE sql IMMUTABLE AS $$
   SELECT CASE WHEN p_response.replayed THEN 'replayed'
               ELSE coalesce(p_response.would_be, p_response.verdict) END $$;
 
--- Creates the missing counters. Their number is limited, because each is a file and each read locks it.
+-- Creates the missing counters. Their number is limited, because each is a file that reads lock.
 CREATE OR REPLACE FUNCTION dedup.create_sql_counters() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   v_topic_id int;
@@ -46,8 +46,8 @@ BEGIN
   RETURN NULL;
 END $$;
 
--- Converts a sequence's value to a count of verdicts. After a crash, Postgres skips up to 32 values of
--- a sequence. Subtracting all 32 may count too few verdicts, but never too many. `counted` and
+-- Converts a sequence's value to a count of verdicts. After a crash, Postgres skips up to 32 values
+-- of a sequence. Subtracting all 32 may count too few verdicts, but never too many. `counted` and
 -- `skipped` are the verdicts and the skipped values up to the last read (dedup.stats_sql_counted).
 CREATE OR REPLACE FUNCTION dedup.sql_count(value bigint, counted bigint, skipped bigint,
     has_crashed boolean) RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
@@ -55,8 +55,8 @@ CREATE OR REPLACE FUNCTION dedup.sql_count(value bigint, counted bigint, skipped
               ELSE value - coalesce(skipped, 0) END $$;
 
 -- Returns each topic's counts and the values of its sequences, in a stable order. The shared pair
--- comes last and has no topic. dedup.stats_sql_current is unlogged, so it is empty if the server has
--- crashed since the last read.
+-- comes last and has no topic. dedup.stats_sql_current is unlogged, so it is empty if the server
+-- has crashed since the last read.
 CREATE OR REPLACE FUNCTION dedup.sql_counts()
   RETURNS TABLE (topic text, deleted boolean, first bigint, duplicate bigint, first_value bigint,
     duplicate_value bigint)

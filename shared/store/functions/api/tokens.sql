@@ -1,13 +1,14 @@
--- Issues and validates idempotency tokens: the keys of topics with `keys: issued`, which accept only
--- keys that dedup has generated. Applications get them from dedup.issue_tokens, and the checks and
--- claims of the SQL API validate them. For claim tokens, which are unrelated, see claim_tokens.sql.
+-- Issues and validates idempotency tokens: the keys of topics with `keys: issued`, which accept
+-- only keys that dedup has generated. Applications get them from dedup.issue_tokens, and the checks
+-- and claims of the SQL API validate them. For claim tokens, which are unrelated, see
+-- claim_tokens.sql.
 --
--- A key is `<prefix>:dt1.` followed by the base64url of its expiry (ms, 6 bytes), 10 random bytes and
--- a 12-byte MAC. Issuing one writes no row, because the deployment's secret is enough to validate it.
--- `dedup_core::IssuedKeys` is the Rust implementation, and a test compares the two.
+-- A key is `<prefix>:dt1.` followed by the base64url of its expiry (ms, 6 bytes), 10 random bytes
+-- and a 12-byte MAC. Issuing one writes no row, because the deployment's secret is enough to
+-- validate it. `dedup_core::IssuedKeys` is the Rust implementation, and a test compares the two.
 
 -- Computes the MAC of an issued key. p_outer and p_inner are the HMAC pads. p_generation rises when
--- the topic is forgotten, which invalidates its keys.
+-- an operator deletes all of the topic's keys, which also invalidates the issued ones.
 CREATE OR REPLACE FUNCTION dedup.issued_mac(p_outer bytea, p_inner bytea, p_topic text,
     p_generation bigint, p_prefix text, p_body bytea) RETURNS bytea
   LANGUAGE sql STABLE AS $$
@@ -70,12 +71,14 @@ BEGIN
   IF count IS NULL OR count NOT BETWEEN 1 AND 1000 THEN
     PERFORM dedup.reject_argument('count', 'must be between 1 and 1000');
   END IF;
+  -- 30 minutes by default, and at most 365 days.
   lifetime_ms := coalesce(lifetime_ms, (v_settings.policies ->> 'token_lifetime_ms')::bigint, 1800000);
   IF lifetime_ms NOT BETWEEN 1000 AND 31536000000 THEN
     PERFORM dedup.reject_argument('lifetime_ms', 'must be between 1000 and 31536000000');
   END IF;
   v_expires := dedup.now_ms() + lifetime_ms;
-  -- A shard discards the keys that belong to other shards, so that its caller can use each one here.
+  -- A shard discards the keys that belong to other shards, so that its caller can use each one
+  -- here. OFFSET 0 makes the planner compute each key once, for both the filter and the result.
   WHILE count > 0 LOOP
     RETURN QUERY SELECT candidate.text, dedup.as_timestamp(v_expires) FROM (
       SELECT v_settings.prefix || ':dt1.' || translate(encode(

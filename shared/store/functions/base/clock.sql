@@ -2,8 +2,8 @@
 -- window or lease reads the time here. Times are bigint milliseconds since 1970, and the greatest
 -- bigint, 9223372036854775807, means forever.
 
--- The only clock that decides windows and leases. No setting changes it: tests replace this function
--- as the schema's owner.
+-- The only clock that decides windows and leases. No setting changes it: tests replace this
+-- function as the schema's owner.
 CREATE OR REPLACE FUNCTION dedup.now() RETURNS timestamptz
   LANGUAGE sql VOLATILE PARALLEL SAFE AS $$ SELECT clock_timestamp() $$;
 
@@ -13,12 +13,12 @@ CREATE OR REPLACE FUNCTION dedup.now_ms() RETURNS bigint
   SELECT floor(date_part('epoch', dedup.now()) * 1000)::bigint $$;
 
 -- Rows of dedup.claims store times as int4 offsets from the origin, the time at which their segment
--- (partition) began: in milliseconds within ±2^30 (12.4 days), and in whole seconds beyond that. They are
--- rounded so that an end is never early and a start is never late. 2147483647 means forever, and decodes to
--- the greatest bigint.
+-- (partition) began: in milliseconds within ±2^30 (12.4 days), and in whole seconds beyond that.
+-- They are rounded so that an end is never early and a start is never late. 2147483647 means
+-- forever, and decodes to the greatest bigint.
 --
--- Distant times have a separate function, because Postgres sets up all of an inlined expression for
--- every statement.
+-- Times beyond ±2^30 (1073741824) have this separate function, because t_in is inlined, and
+-- Postgres sets up all of an inlined expression for every statement.
 CREATE OR REPLACE FUNCTION dedup.encode_distant_time(p_origin bigint, p_time bigint) RETURNS int
   LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE AS $$
 BEGIN
@@ -55,8 +55,8 @@ CREATE OR REPLACE FUNCTION dedup.after(now bigint, span bigint) RETURNS bigint
 
 -- Returns the time until which a message without a record may get the verdict `first`. A key is
 -- retained for one window from when it was first seen, which is not before sent_at. After that, the
--- message may have been processed and its record may have expired. A sent_at in the future counts as
--- now.
+-- message may have been processed and its record may have expired. A sent_at in the future counts
+-- as now.
 CREATE OR REPLACE FUNCTION dedup.first_until(sent_at timestamptz, window_ms bigint, now bigint)
   RETURNS bigint LANGUAGE sql STABLE AS $$
   SELECT CASE WHEN sent_at IS NULL OR window_ms = 9223372036854775807 THEN 9223372036854775807

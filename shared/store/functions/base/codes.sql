@@ -7,7 +7,7 @@
 CREATE OR REPLACE FUNCTION dedup.kind_found() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 0 $$;
 
--- The request got a new record.
+-- The request got the verdict `first`, and a new record.
 CREATE OR REPLACE FUNCTION dedup.kind_granted() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 1 $$;
 
@@ -19,7 +19,7 @@ CREATE OR REPLACE FUNCTION dedup.kind_renewed() RETURNS int
 CREATE OR REPLACE FUNCTION dedup.kind_busy() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 3 $$;
 
--- The key is locked, probably briefly: no application has an open transaction that has called dedup.
+-- The key is locked, probably briefly: no application's open transaction has called dedup.
 CREATE OR REPLACE FUNCTION dedup.kind_contended() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 4 $$;
 
@@ -28,8 +28,9 @@ CREATE OR REPLACE FUNCTION dedup.kind_unreadable() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 5 $$;
 
 -- An archive (claims/archives.sql) holds the key. Archives keep fewer details: the fact's
--- first_seen and `ends` are only the bounds of when the key was first seen, and its fence is 0. Its
--- request_hash is 0 or an inbox receipt, which identifies the consumer's inbox table.
+-- first_seen and `ends` are the earliest and latest time at which the key may have been first seen,
+-- and its fence (fencing token) is 0. Its request_hash is 0 or an inbox receipt, which identifies
+-- the consumer's inbox table.
 CREATE OR REPLACE FUNCTION dedup.kind_archived() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 6 $$;
 
@@ -37,8 +38,8 @@ CREATE OR REPLACE FUNCTION dedup.kind_archived() RETURNS int
 CREATE OR REPLACE FUNCTION dedup.kind_absent() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 7 $$;
 
--- The request reached a fallback home, which decides some keys on behalf of another home. It does
--- not decide this key, so the request must go to the key's own home.
+-- Only from fallback/decide.sql, where this database stands in for another region's: it does not
+-- decide this key, so the request must go to the key's own home.
 CREATE OR REPLACE FUNCTION dedup.kind_elsewhere() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 8 $$;
 

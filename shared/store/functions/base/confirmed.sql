@@ -1,14 +1,16 @@
 -- Standby confirmation. A primary with synchronous standbys may be cut off from them, or show
 -- commits that none of them has. Its results are therefore valid only for a short time after a
 -- standby has confirmed one of its commits. Service instances renew that confirmation with
--- heartbeat_v1 and confirm_v1. These detect a promotion by its new timeline (timeline.sql).
+-- heartbeat_v1 and confirm_v1. These detect a promotion by its new timeline (timeline.sql), which
+-- is 0 on a standby.
 
--- How long a confirmation is valid.
+-- How long a confirmation is valid. In dedup.confirmed, `at` is the time of its heartbeat, `boot`
+-- the server's start time, and counts_from the time at which it takes effect.
 CREATE OR REPLACE FUNCTION dedup.confirmation_lifetime() RETURNS interval
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT interval '2 seconds' $$;
 
--- How long a promoted standby waits before its first confirmation takes effect. This is longer than a
--- confirmation is valid, so that the old primary's last one has expired by then.
+-- How long a promoted standby waits before its first confirmation takes effect. This is longer than
+-- a confirmation is valid, so that the old primary's last one has expired by then.
 CREATE OR REPLACE FUNCTION dedup.promotion_delay() RETURNS interval
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT interval '2.5 seconds' $$;
 
@@ -53,10 +55,10 @@ BEGIN
   RETURN concat_ws('|', pg_postmaster_start_time(), v_at, v_lsn);
 END $$;
 
--- The second step, which records the confirmation. p_proof is the result of heartbeat_v1: the server's
--- start, the time and the WAL position. Call it only if heartbeat_v1 has committed without a warning.
--- After a promotion, the standby no longer confirms the old primary, but that server's last confirmation
--- may still be valid. The new one therefore takes effect after a delay.
+-- The second step, which records the confirmation. p_proof is the result of heartbeat_v1: the
+-- server's start, the time and the WAL position. Call it only if heartbeat_v1 has committed without
+-- a warning. After a promotion, the standby no longer confirms the old primary, but that server's
+-- last confirmation may still be valid. The new one therefore takes effect after a delay.
 CREATE OR REPLACE FUNCTION dedup.confirm_v1(p_proof text) RETURNS void
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

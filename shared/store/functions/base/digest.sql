@@ -10,8 +10,9 @@ CREATE OR REPLACE FUNCTION dedup.length_prefixed(p_bytes bytea) RETURNS bytea
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT decode(lpad(to_hex(octet_length(p_bytes)), 4, '0'), 'hex') || p_bytes $$;
 
--- The HMAC message of a key. A generation is a counter that rises to forget a whole topic or group.
--- Strings are encoded as UTF-8, and generations as 8 bytes, big-endian.
+-- The HMAC message of a key. A generation is a counter that an operator raises to delete all keys
+-- of a topic or group: every key then has a new digest. Strings are encoded as UTF-8, and
+-- generations as 8 bytes, big-endian.
 CREATE OR REPLACE FUNCTION dedup.digest_message(topic text, topic_generation bigint, grp text,
     group_generation bigint, key text) RETURNS bytea
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
@@ -30,8 +31,9 @@ CREATE OR REPLACE FUNCTION dedup.digest_v1(topic text, topic_generation bigint, 
          ) FOR 16), 'hex')::uuid
     FROM dedup.home h $$;
 
--- The inner HMAC input that all keys of a topic and group share. This function and the next two are
--- STABLE like convert_to, so that they are inlined.
+-- The inner HMAC input that all keys of a topic and group share: the pad, and digest_message up to
+-- the key. 0x0008 is the length of a generation. This function and the next are STABLE like
+-- convert_to, so that they are inlined.
 CREATE OR REPLACE FUNCTION dedup.digest_scope(inner_pad bytea, topic text, generation bigint, grp text,
     group_generation bigint) RETURNS bytea LANGUAGE sql STABLE AS $$
   SELECT inner_pad
@@ -47,7 +49,8 @@ CREATE OR REPLACE FUNCTION dedup.digest_in_scope(outer_pad bytea, scope bytea, f
     scope || int2send(octet_length(full_key)::int2) || convert_to(full_key, 'UTF8'))
   ) FOR 16), 'hex')::uuid $$;
 
--- Validates a fingerprint and returns the hash that a record stores, or 0 if there is no fingerprint.
+-- Validates a fingerprint and returns the hash that a record stores, or 0 if there is no
+-- fingerprint.
 CREATE OR REPLACE FUNCTION dedup.fingerprint_of(outer_pad bytea, inner_pad bytea, fingerprint text)
   RETURNS int LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -75,7 +78,7 @@ BEGIN
   RETURN CASE v_hash WHEN 0 THEN (-9223372036854775808)::bigint ELSE v_hash END;
 END $$;
 
--- The hash for a request without an id. It is random (60 bits, never 0), so it matches no other
--- request.
+-- The hash for a request without an id. It has 60 random bits, so it matches no other request. The
+-- UUID's version bits keep it from being 0.
 CREATE OR REPLACE FUNCTION dedup.random_request_hash() RETURNS bigint LANGUAGE sql VOLATILE AS $$
   SELECT ('x' || encode(substring(uuid_send(gen_random_uuid()) FOR 8), 'hex'))::bit(64)::bigint $$;

@@ -2,10 +2,11 @@
 -- `dedup migrate` creates that row. Service instances and janitors check it, so that they never use
 -- the wrong database.
 --
--- The row also has two counters that keep fences rising when commits are lost. The epoch rises with
--- a restore, import or reshard, and the timeline with a failover (timeline.sql). Together they are
--- the high bits of every fence. The incarnation is epoch * 2048 + timeline, so that one number
--- reveals any of those events.
+-- The row also has two counters that keep fences (the fencing tokens of accepted keys) rising when
+-- commits are lost. The epoch rises with a restore, import or reshard, and the timeline with a
+-- failover (timeline.sql). Together they are the high bits of every fence. The timeline has 11
+-- bits, so the incarnation, epoch * 2048 + timeline, is one number that reveals any of those
+-- events.
 
 -- `dedup migrate` calls this on every run, after installing the functions. The first run gives the
 -- home its identity and first segments (partitions of dedup.claims). Later runs verify that the
@@ -37,6 +38,7 @@ BEGIN
            functions = p_functions;
     PERFORM dedup.choose_timeline();
   ELSE
+    -- 54 and 92 are HMAC's inner and outer pad bytes, 0x36 and 0x5c.
     INSERT INTO dedup.home (name, region, prefixes, secret, secret_id, inner_pad, outer_pad,
         schema, min_client, functions)
       VALUES (p_name, p_region, p_prefixes, p_secret,
@@ -52,9 +54,9 @@ BEGIN
   PERFORM dedup.create_sql_counters();
 END $$;
 
--- Returns the incarnation, which only increases, or 0 on a standby. Cache entries with a lower incarnation
--- are invalid, and a server that reports a lower one is an old primary. Most calls need it, so it is in
--- PL/pgSQL, which caches its plans.
+-- Returns the incarnation, which only increases, or 0 on a standby. Cache entries with a lower
+-- incarnation are invalid, and a server that reports a lower one is an old primary. Most calls need
+-- it, so it is in PL/pgSQL, which caches its plans.
 CREATE OR REPLACE FUNCTION dedup.incarnation() RETURNS int LANGUAGE plpgsql VOLATILE AS $$
 BEGIN
   IF pg_is_in_recovery() THEN RETURN 0; END IF;
@@ -62,8 +64,8 @@ BEGIN
             FROM dedup.home h);
 END $$;
 
--- Raises an error if the schema is incomplete, or the home is suspended because other homes know of a
--- later state of it, as after a restore (admin/ownership.sql).
+-- Raises an error if the schema is incomplete, or the home is suspended because other homes know of
+-- a later state of it, as after a restore (admin/ownership.sql).
 CREATE OR REPLACE FUNCTION dedup.require_unsuspended() RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
   v_reason      text;
@@ -76,8 +78,8 @@ BEGIN
   RETURN true;
 END $$;
 
--- The high bits of a fence that is granted now. Raises an error if the timeline does not fit, because
--- wrapping around would repeat fences. The epoch must then be raised.
+-- The high bits of a fence that is issued now. Raises an error on a standby, or if the timeline
+-- does not fit, because wrapping around would repeat fences. The epoch must then be raised.
 CREATE OR REPLACE FUNCTION dedup.fence_base() RETURNS bigint LANGUAGE plpgsql VOLATILE AS $$
 DECLARE
   v_epoch    int;
@@ -99,8 +101,8 @@ EXCEPTION WHEN SQLSTATE 'DD002' OR object_not_in_prerequisite_state THEN
   RETURN 0;
 END $$;
 
--- Returns the epoch, or raises an error if it exceeds a fence's 8 bits. The CHECK constraint of dedup.home
--- would also fail, but its error prints the whole row, including the secret.
+-- Returns the epoch, or raises an error if it exceeds a fence's 8 bits. The CHECK constraint of
+-- dedup.home would also fail, but its error prints the whole row, including the secret.
 CREATE OR REPLACE FUNCTION dedup.checked_epoch(p_epoch int) RETURNS int LANGUAGE plpgsql AS $$
 BEGIN
   IF p_epoch > 255 THEN
@@ -131,8 +133,8 @@ CREATE OR REPLACE FUNCTION dedup.hello_v1()
 
 GRANT EXECUTE ON FUNCTION dedup.hello_v1() TO dedup_service;
 
--- Returns the identity of this home, without its secret. home_id is the id that its Bloom filters
--- carry.
+-- Returns the identity of this home, without its secret. home_id is its original id, which its
+-- Bloom filters carry even after a reshard or recovery has given it a new one.
 CREATE OR REPLACE FUNCTION dedup.home_v1(OUT home_id uuid, OUT name text, OUT region text,
     OUT secret_id bytea, OUT schema int, OUT min_client int, OUT in_recovery boolean,
     OUT home_ms bigint, OUT functions text)
@@ -146,9 +148,9 @@ BEGIN
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.home_v1() TO dedup_janitor;
 
--- Raises the epoch, which is the start of every fence, and so invalidates all cache entries of this
--- home. The schema's owner calls it after a restore that starts no new timeline (from a dump or a
--- copied data directory), because fences could otherwise be issued twice.
+-- Raises the epoch, which is the highest part of every fence, and so invalidates all cache entries
+-- of this home. The schema's owner calls it after a restore that starts no new timeline (from a
+-- dump or a copied data directory), because fences could otherwise be issued twice.
 CREATE OR REPLACE FUNCTION dedup.raise_epoch_v1(p_reason text) RETURNS int
   LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -157,7 +159,7 @@ BEGIN
   IF coalesce(p_reason, '') = '' THEN RAISE EXCEPTION 'a reason is required'; END IF;
   -- Running calls continue with the old epoch, whose fences are lower. A call that replaces a
   -- record of the new epoch reads the epoch again (claims/takeover.sql). The new epoch also exceeds
-  -- the one that dedup.ownership lists for this home.
+  -- the one in dedup.ownership, the map in which homes share their latest known states.
   UPDATE dedup.home h SET
     epoch = dedup.checked_epoch(greatest(h.epoch, (own.map -> 'homes' -> h.name ->> 'epoch')::int) + 1),
     timeline = 0, timeline_boot = NULL

@@ -1,11 +1,11 @@
--- Finds and drops the SQL functions of earlier releases. Each of dedup's functions has a COMMENT with the
--- digest (hash) of the files that last defined it. A function with another digest is obsolete, and one
--- without such a comment belongs to a user.
+-- Finds and drops the SQL functions of earlier releases. Each of dedup's functions has a COMMENT
+-- with the digest (hash) of the files that last defined it. A function with another digest is
+-- obsolete, and one without such a comment belongs to a user.
 
 CREATE OR REPLACE FUNCTION dedup.function_mark(p_digest text) RETURNS text LANGUAGE sql IMMUTABLE AS $$
   SELECT 'Defined by dedup: ' || left(p_digest, 12) $$;
 
--- Marks the functions that this transaction has defined, and closes them to PUBLIC.
+-- Marks the functions that this transaction has defined, and revokes them from PUBLIC.
 CREATE OR REPLACE FUNCTION dedup.mark_defined_functions(p_digest text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   v_function record;
@@ -16,15 +16,14 @@ BEGIN
        AND p.proname NOT LIKE '%\_replaced'   -- types.sql has only renamed these
   LOOP
     EXECUTE format('REVOKE EXECUTE ON ROUTINE %s FROM PUBLIC', v_function.signature);
-    CONTINUE WHEN v_function.proname IN ('pad', 'derived');   -- only the baseline migration defines these
+    CONTINUE WHEN v_function.proname IN ('pad', 'derived');   -- from the baseline migration
     EXECUTE format('COMMENT ON ROUTINE %s IS %L', v_function.signature, dedup.function_mark(p_digest));
   END LOOP;
 END $$;
 
--- Drops the obsolete functions. Returns a row for each: null if it was dropped, or else the objects that
--- depend on it.
--- Call it after the new functions have committed, because calls that began earlier still use the old
--- ones. A call that outlasts the wait fails without effect.
+-- Drops the obsolete functions. Returns a row for each: null if it was dropped, or else the objects
+-- that depend on it. Call it after the new functions have committed, because calls that began
+-- earlier still use the old ones. A call that outlasts the wait fails without effect.
 CREATE OR REPLACE FUNCTION dedup.drop_undefined_functions(p_digest text) RETURNS SETOF text
   LANGUAGE plpgsql AS $$
 DECLARE
@@ -37,7 +36,7 @@ DECLARE
 BEGIN
   IF v_obsolete = '{}' THEN RETURN; END IF;
   -- Running calls are found by the shared advisory lock that each one holds (dedup.lock_layout), so
-  -- give them time to take it.
+  -- give them time to take it. Then wait up to 5 s for them to end.
   PERFORM pg_sleep(0.2);
   PERFORM dedup.wait_for_readers(dedup.layout_readers(), 5000);
   FOREACH v_function IN ARRAY v_obsolete LOOP

@@ -1,6 +1,6 @@
 -- The advisory locks that the other SQL functions take, each behind a function that names it.
--- `postgres/locks.rs` names those that programs take themselves: 1 to 4, and 31. Releases that run
--- side by side share the numbers, so none may change.
+-- `postgres/locks.rs` names those that programs also take directly: 1 to 4, and 31. Releases that
+-- run side by side share the numbers, so none may change.
 --
 -- A lock is held until the transaction ends, unless its comment says otherwise. The functions
 -- return a value because PL/pgSQL runs an assignment faster than PERFORM.
@@ -18,16 +18,19 @@ CREATE OR REPLACE FUNCTION dedup.layout_lock_id() RETURNS int LANGUAGE sql IMMUT
 CREATE OR REPLACE FUNCTION dedup.lock_layout() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock_shared(dedup.lock_class(), dedup.layout_lock_id()) IS NOT NULL $$;
 
+-- Serializes the creation of segments, each of which takes the next id (janitor/prepare.sql).
 CREATE OR REPLACE FUNCTION dedup.lock_segment_creation() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock(dedup.lock_class(), 3) IS NOT NULL $$;
 
+-- Lets only one heartbeat at a time wait for a standby (confirmed.sql).
 CREATE OR REPLACE FUNCTION dedup.try_lock_heartbeat() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_try_advisory_xact_lock(dedup.lock_class(), 10) $$;
 
+-- Lets only one session at a time track the readers of an old layout (janitor/settle.sql).
 CREATE OR REPLACE FUNCTION dedup.try_lock_layout_wait() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_try_advisory_xact_lock(dedup.lock_class(), 11) $$;
 
--- The fallback state says whether this home decides keys for an unreachable home
+-- The fallback state says whether this home stands in for another region's, as during an outage
 -- (fallback/state.sql). Take this lock before the statement that reads it.
 CREATE OR REPLACE FUNCTION dedup.lock_fallback_state() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock_shared(dedup.lock_class(), 20) IS NOT NULL $$;
@@ -37,8 +40,9 @@ CREATE OR REPLACE FUNCTION dedup.lock_fallback_state() RETURNS boolean LANGUAGE 
 CREATE OR REPLACE FUNCTION dedup.lock_fallback_change() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock(dedup.lock_class(), 20) IS NOT NULL $$;
 
--- Serializes reconciliation, in which this home merges the keys that other homes accepted on its
--- behalf. Two concurrent deliveries of the same key would not see each other's record.
+-- Serializes reconciliation, in which this home merges the keys that other homes accepted while
+-- they stood in for it, and now deliver. Two concurrent deliveries of the same key would not see
+-- each other's record.
 CREATE OR REPLACE FUNCTION dedup.lock_reconciliation() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock(dedup.lock_class(), 21) IS NOT NULL $$;
 
@@ -46,7 +50,8 @@ CREATE OR REPLACE FUNCTION dedup.lock_reconciliation() RETURNS boolean LANGUAGE 
 CREATE OR REPLACE FUNCTION dedup.exclude_reconciliation() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock_shared(dedup.lock_class(), 21) IS NOT NULL $$;
 
--- Serializes the forgets of one key. The values from 1024 on are reserved for this.
+-- Serializes operators' deletions of one key. The digest's first byte selects one of 256 locks, so
+-- the numbers from 1024 on are reserved for this.
 CREATE OR REPLACE FUNCTION dedup.lock_forget(p_digest uuid) RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock(dedup.lock_class(), 1024 + get_byte(uuid_send(p_digest), 0)) IS NOT NULL $$;
 
@@ -71,10 +76,12 @@ CREATE OR REPLACE FUNCTION dedup.mark_sql_caller() RETURNS boolean LANGUAGE sql 
 CREATE OR REPLACE FUNCTION dedup.try_lock_text_sweep() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_try_advisory_xact_lock(dedup.lock_class(), 41) $$;
 
+-- Serializes reports of statistics, which update the same rows in different orders.
 CREATE OR REPLACE FUNCTION dedup.lock_statistics() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock(dedup.lock_class(), 50) IS NOT NULL $$;
 
--- The other transactions that hold a lock in this database.
+-- The other transactions that hold lock p_id in this database. objsubid 2 marks an advisory lock
+-- with two int keys.
 CREATE OR REPLACE FUNCTION dedup.lock_holders(p_id int)
   RETURNS TABLE (pid int, virtualtransaction text) LANGUAGE sql STABLE AS $$
   SELECT l.pid, l.virtualtransaction FROM pg_locks l
@@ -93,7 +100,8 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.has_janitor() RETURNS boolean LANGUAGE sql AS $$
   SELECT EXISTS (SELECT FROM dedup.lock_holders(4)) $$;
 
--- Rolls back work that was decided on rows that have changed since. The caller then reads them again.
+-- Rolls back work that was decided on rows that have changed since. The caller then reads them
+-- again.
 CREATE OR REPLACE FUNCTION dedup.raise_record_changed() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   RAISE SQLSTATE 'DD998' USING MESSAGE = 'a record or entity changed concurrently';

@@ -1,7 +1,8 @@
--- The stored format of a record: what a home keeps for one key, as a row of dedup.claims under the key's
--- digest (a hash). To grant a key is to write its record and return `first`. Each grant gets a fence, a
--- rising number that identifies it. The partitions of dedup.claims are called segments. The janitor, the
--- background maintenance process, compacts old segments into read-only archives.
+-- The stored format of a record: what a home keeps for one key, as a row of dedup.claims under the
+-- key's digest (a hash). To grant a key is to write its record and return `first`. Each grant gets
+-- a fence, a fencing token that rises with each new owner of the key. The partitions of
+-- dedup.claims are called segments. The janitor, the background maintenance process, compacts old
+-- segments into read-only archives.
 --
 -- The functions here read and write three bit fields, which no other SQL decodes: a record's
 -- `meta`, its fence, and a topic's `rules`. The planner inlines these functions, so they cost the
@@ -11,7 +12,7 @@
 --                       bit 3     the work failed
 --                       bit 4     written by a check, so there is no claim to finish
 --                       bit 5     a result was stored
---                       bit 6     request_hash holds an inbox receipt; a completed claim needs no hash
+--                       bit 6     request_hash holds an inbox receipt instead; see with_receipt
 --                       bits 8-30 attempt
 -- dedup.claims.fence    epoch (8 bits), timeline (11 bits), counter (44 bits)
 -- dedup.claims.expires  the end of the window
@@ -28,8 +29,9 @@ CREATE OR REPLACE FUNCTION dedup.forever() RETURNS bigint
 CREATE OR REPLACE FUNCTION dedup.is_running(meta int) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT meta & 7 = 1 $$;
 
--- A claim whose outcome is unknown: it is running, or it has ended in the state in_doubt. That
--- state counts as an expired lease, so on_failure decides whether the next claim takes over.
+-- A claim whose outcome is unknown: it is running, or stored as in_doubt. That stored state is
+-- judged like an expired lease: the verdict is in_doubt only under `on_failure: hold`, and
+-- otherwise the next claim may take over.
 CREATE OR REPLACE FUNCTION dedup.is_open(meta int) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT meta & 7 IN (1, 2) $$;
 
@@ -42,7 +44,8 @@ CREATE OR REPLACE FUNCTION dedup.is_released(meta int) RETURNS boolean
 CREATE OR REPLACE FUNCTION dedup.is_failed(meta int) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT meta & 8 <> 0 $$;
 
--- Released under on_failure: hold.
+-- A failure that was released under `on_failure: hold`. It is stored as in_doubt and failed, so
+-- is_released is false for it.
 CREATE OR REPLACE FUNCTION dedup.is_held_failure(meta int) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT meta & 15 = 2 | 8 $$;
 
@@ -67,23 +70,25 @@ CREATE OR REPLACE FUNCTION dedup.outcome_name(meta int) RETURNS text
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT CASE WHEN dedup.is_failed(meta) THEN 'failed' ELSE 'succeeded' END $$;
 
--- The part of meta that an archive keeps: failed, and has a result.
+-- The part of meta that an archive keeps: bits 3 (failed) and 5 (has a result).
 CREATE OR REPLACE FUNCTION dedup.archive_flags(meta int) RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT meta & 40 $$;
 
--- The time until which a record affects verdicts: the end of its window, or of an open claim's lease if that
--- is later. A held claim never expires; see claims/holds.sql.
+-- The time until which a record affects verdicts: the end of its window, or of an open claim's
+-- lease if that is later. A held claim never expires; see claims/holds.sql.
 CREATE OR REPLACE FUNCTION dedup.present_until(meta int, expires bigint, ends bigint)
   RETURNS bigint LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT CASE WHEN dedup.is_open(meta) THEN greatest(expires, ends) ELSE expires END $$;
 
--- Sort key for several rows of one digest: the lowest value is the record.
+-- Sort key for several rows of one digest: the lowest value is the record. Done comes first, then
+-- open, then released.
 CREATE OR REPLACE FUNCTION dedup.row_precedence(meta int) RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT CASE meta & 7 WHEN 3 THEN 0 WHEN 4 THEN 2 ELSE 1 END $$;
 
 -- Writing meta
 
+-- The attempt stops at 2^23 - 1, the most that its bits can hold.
 CREATE OR REPLACE FUNCTION dedup.with_attempt(meta int, attempt int) RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT meta & 255 | (least(attempt, 8388607) << 8) $$;
 
@@ -99,22 +104,25 @@ CREATE OR REPLACE FUNCTION dedup.grant_meta(claim boolean) RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT CASE WHEN claim THEN dedup.claim_meta() ELSE dedup.check_meta() END $$;
 
+-- `& -48` clears the state and bits 3 and 5.
 CREATE OR REPLACE FUNCTION dedup.completed_meta(meta int, failed boolean, has_result boolean)
   RETURNS int LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT meta & -48 | 3
     | CASE WHEN failed THEN 8 ELSE 0 END
     | CASE WHEN has_result THEN 32 ELSE 0 END $$;
 
--- Sets bit 6 if the completion has an inbox receipt, which identifies the consumer's inbox table, and
--- otherwise clears it.
+-- Sets bit 6 if the completion has an inbox receipt, which identifies the consumer's inbox table,
+-- and otherwise clears it (`& -65`). The receipt replaces request_hash, which a completed claim no
+-- longer needs.
 CREATE OR REPLACE FUNCTION dedup.with_receipt(meta int, receipt bigint) RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT meta & -65 | CASE WHEN receipt IS NULL THEN 0 ELSE 64 END $$;
 
+-- `& -16` clears the state and bit 3.
 CREATE OR REPLACE FUNCTION dedup.released_meta(meta int) RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT meta & -16 | 4 $$;
 
--- An expired claim that no token can finish or renew any more.
+-- The state in_doubt: an expired claim that no token can finish or renew any more.
 CREATE OR REPLACE FUNCTION dedup.lapsed_meta(meta int) RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT meta & -16 | 2 $$;
 
@@ -148,19 +156,21 @@ CREATE OR REPLACE FUNCTION dedup.fence_epoch(fence bigint) RETURNS bigint
 CREATE OR REPLACE FUNCTION dedup.fence_timeline(fence bigint) RETURNS bigint
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT fence >> 44 & 2047 $$;
 
+-- A fence as callers see it: epoch-timeline-counter. The mask is 2^44 - 1.
 CREATE OR REPLACE FUNCTION dedup.fence_text(fence bigint) RETURNS text
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT lpad(dedup.fence_epoch(fence)::text, 5, '0')
     || '-' || lpad(dedup.fence_timeline(fence)::text, 5, '0')
     || '-' || lpad((fence & 17592186044415)::text, 14, '0') $$;
 
--- fence_text, but faster for fences that share a prefix. prefix_text is fence_text(prefix).
+-- fence_text, but faster for fences that share a prefix. prefix_text is fence_text(prefix), whose
+-- start lpad copies to fill all 26 characters.
 CREATE OR REPLACE FUNCTION dedup.fence_text_with_prefix(fence bigint, prefix bigint, prefix_text text)
   RETURNS text LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT CASE WHEN fence >> 44 = prefix >> 44 THEN lpad((fence - prefix)::text, 26, prefix_text)
               ELSE dedup.fence_text(fence) END $$;
 
--- The fence of a reservation has no epoch and no timeline.
+-- The fence of a reservation has no epoch and no timeline, so it is below 2^44.
 CREATE OR REPLACE FUNCTION dedup.is_reservation(fence bigint) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT fence < 17592186044416 $$;
 
@@ -212,7 +222,7 @@ GRANT EXECUTE ON FUNCTION dedup.forever(), dedup.is_running(int), dedup.is_open(
   dedup.has_receipt(int)
   TO dedup_service, dedup_janitor;
 
--- The request hash of a row that was copied from an archive in order to extend its window, because
--- another home granted the key too (fallback/reconcile.sql).
+-- The placeholder request hash of a row that fallback/reconcile.sql has copied from an archive, in
+-- order to extend its window. An archive keeps no request hashes.
 CREATE OR REPLACE FUNCTION dedup.request_of_copy() RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
   SELECT 1::bigint $$;

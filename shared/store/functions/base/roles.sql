@@ -1,6 +1,7 @@
--- Gives the janitor's role the segment tables (partitions of dedup.claims and dedup.results) that it
--- does not own yet: only their owner can detach and drop them. `dedup migrate` and janitor/prepare.sql
--- call it. Does nothing in a home without separate roles, where that role does not own dedup.claims.
+-- Gives the janitor's role the segment tables (partitions of dedup.claims and dedup.results) that
+-- it does not own yet: only their owner can detach and drop them. `dedup migrate` and
+-- janitor/prepare.sql call it. Does nothing in a home without separate roles, where that role does
+-- not own dedup.claims.
 CREATE OR REPLACE FUNCTION dedup.give_segments_to_janitor() RETURNS void LANGUAGE plpgsql
   SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

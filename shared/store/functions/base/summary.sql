@@ -4,13 +4,14 @@
 -- them again. The version is random, so that neither another database nor this one after a restore
 -- can reuse it.
 --
--- Triggers refresh it in the transaction of each change, so no writer can forget it, not even an
+-- Triggers refresh it in the transaction of each change, so no writer can skip that, not even an
 -- operator. They run at commit, which makes its row the last lock taken.
 
 -- Rebuilds the row. origin_ms is the base time to which the current segment's stored times are
--- relative. filter_ids are the Bloom filters of the segments and archives. floor_fence is the
--- highest value in dedup.floors, which has the lowest fence that is still valid in each forgotten
--- topic or group.
+-- relative. filter_ids are the Bloom filters of the segments and archives. When an operator deletes
+-- all keys of a topic or group, dedup.floors gets the lowest fence (fencing token) that is still
+-- valid there, and floor_fence is the highest of those. version_table reveals that a dump has
+-- copied the version into a new table.
 CREATE OR REPLACE FUNCTION dedup.refresh_layout_summary() RETURNS void LANGUAGE plpgsql
   SET jit = off AS $$
 BEGIN
@@ -41,7 +42,8 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.state_changed() RETURNS trigger LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  -- The trigger's WHEN clause sets this to `outdated` as each row changes, so a commit refreshes only once.
+  -- The trigger's WHEN clause sets this to `outdated` as each row changes, so a commit refreshes
+  -- only once.
   IF current_setting('dedup.summary') <> 'current' THEN
     PERFORM dedup.refresh_layout_summary(), set_config('dedup.summary', 'current', true);
   END IF;

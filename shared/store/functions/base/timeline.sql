@@ -1,9 +1,10 @@
--- Computes the home's timeline, which is the middle part of every fence, the rising number that
--- identifies each grant of a key (record.sql). The timeline must rise whenever commits may have been
--- lost, so that no fence is issued twice.
+-- Computes the home's timeline, which is the middle part of every fence, the fencing token of an
+-- accepted key (record.sql). The timeline must rise whenever a failover may have lost commits, so
+-- that no fence is issued twice.
 --
 -- Normally it is the WAL timeline, which rises with every promotion. Where the WAL functions are
--- refused, as on Aurora, it counts server starts, because a failover or restore runs on another server.
+-- refused, as on Aurora, it counts server starts, because a failover or restore runs on another
+-- server.
 
 -- The Postgres timeline, which is the first 8 hex digits of the current WAL file's name.
 CREATE OR REPLACE FUNCTION dedup.wal_timeline() RETURNS int LANGUAGE sql VOLATILE AS $$
@@ -11,10 +12,10 @@ CREATE OR REPLACE FUNCTION dedup.wal_timeline() RETURNS int LANGUAGE sql VOLATIL
 
 -- Returns the timeline, or 0 on a standby. p_highest and p_boot are dedup.home's timeline and
 -- timeline_boot: the last recorded value, and the server start at that time if starts are counted.
--- With p_record, it stores a new value; callers that issue fences set that. Applications that call
--- the SQL API do not record a restart: their open transaction would lock the row, so service
--- instances might not record it before the next restart. In plpgsql, a branch that is not taken
--- needs no privilege on the WAL functions.
+-- With p_record, it stores a new value; callers that issue fences set that. The exception is an
+-- application that calls the SQL API while starts are counted: its open transaction would lock the
+-- row, so service instances might not record it before the next restart. In plpgsql, a branch that
+-- is not taken needs no privilege on the WAL functions.
 CREATE OR REPLACE FUNCTION dedup.timeline_of(p_highest int, p_boot timestamptz, p_record boolean) RETURNS int
   LANGUAGE plpgsql VOLATILE AS $$
 DECLARE
@@ -60,7 +61,8 @@ EXCEPTION WHEN object_not_in_prerequisite_state OR feature_not_supported OR insu
     'to count server starts instead (a new `dedup start` does so too)', SQLERRM);
 END $$;
 
--- Starts counting restarts if the server refuses the WAL functions. Only dedup.raise_epoch_v1 switches back.
+-- Starts counting restarts if the server refuses the WAL functions. Only dedup.raise_epoch_v1
+-- switches back.
 CREATE OR REPLACE FUNCTION dedup.choose_timeline() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   BEGIN

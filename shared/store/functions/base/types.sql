@@ -1,5 +1,5 @@
--- Prepares the changes to types and signatures that CREATE OR REPLACE cannot make. `dedup migrate` runs
--- this file in the transaction that replaces the functions.
+-- Prepares the changes to types and signatures that CREATE OR REPLACE cannot make. `dedup migrate`
+-- runs this file in the transaction that replaces the functions.
 
 -- Adds the attributes that the baseline migration's types lack. These types are the rows that the
 -- SQL API returns: dedup.answer for a check or claim, dedup.settled for a completion, release or
@@ -24,10 +24,11 @@ BEGIN
                   WHERE a.attrelid = 'dedup.event_answer'::regclass AND a.attname = 'changed') THEN
     PERFORM pg_advisory_xact_lock(dedup.lock_class(), dedup.layout_lock_id());
     ALTER TYPE dedup.settled
-      -- False if the topic is in observe mode and the claim did not own the key, so nothing changed.
+      -- False if the topic is in observe mode and the claim did not own the key, so nothing
+      -- changed.
       ADD ATTRIBUTE enforced boolean;
     ALTER TYPE dedup.event_answer
-      -- Like overturned: later events that now start from another state, but stay applied or skipped.
+      -- After a late event: the later events that keep their verdict, but start from another state.
       ADD ATTRIBUTE changed jsonb;
   END IF;
 END $$;
@@ -41,8 +42,9 @@ BEGIN
   END IF;
 END $$;
 
--- CREATE OR REPLACE cannot rename or add a parameter. These functions of earlier releases make room for
--- their successors, and are dropped once running calls have ended (inventory.sql).
+-- CREATE OR REPLACE cannot rename or add a parameter. These functions of earlier releases (those
+-- with a one-letter parameter, and two that have gained parameters) are renamed to make room for
+-- their successors. They are dropped once running calls have ended (inventory.sql).
 DO $$
 DECLARE
   v_function record;

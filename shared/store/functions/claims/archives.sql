@@ -1,7 +1,8 @@
--- Looks up a key's digest (its hash) in an archive, for dedup.find_archived (lookup.sql). An archive
--- is the compact, read-only form of old records: binary blocks of sorted digests, stored in
--- dedup.blocks. Many keys share an expiry and flags, so the archive lists each distinct pair once,
--- and a key's entry stores only its class, which is an index into that list.
+-- Looks up a key's digest (its hash) in an archive, for dedup.find_archived (lookup.sql). An
+-- archive is the compact, read-only form of old records: binary blocks of sorted digests, cut to
+-- their first 9 bytes and stored in dedup.blocks. Many keys share an expiry and flags, so the
+-- archive lists each distinct pair once, and a key's entry stores only its class, which is an index
+-- into that list.
 
 -- The big-endian integer that starts at byte `at`, counted from 0.
 CREATE OR REPLACE FUNCTION dedup.int_at(data bytea, at int) RETURNS int LANGUAGE sql IMMUTABLE AS $$
@@ -104,8 +105,9 @@ END $$;
 -- or missing. The first block starts at zero, so a digest beyond the end of the nearest block means
 -- that a block is missing.
 --
--- This function and record_of_class are inlined, so their callers must disable sequential and
--- bitmap scans. OFFSET 0 keeps the planner from repeating the lookup wherever `entry` is used.
+-- This function and record_of_class are inlined, so they use their caller's planner settings. Those
+-- must disable sequential and bitmap scans, or a plan made on an empty table would later read all
+-- of it. OFFSET 0 keeps the planner from repeating the lookup wherever `entry` is used.
 CREATE OR REPLACE FUNCTION dedup.archived_entry(p_digest uuid, p_archive int)
   RETURNS SETOF dedup.block_entry LANGUAGE sql STABLE AS $$
   SELECT (lookup.entry).*
@@ -121,17 +123,19 @@ CREATE OR REPLACE FUNCTION dedup.archived_entry(p_digest uuid, p_archive int)
           OFFSET 0) lookup
    WHERE (lookup.entry).class IS DISTINCT FROM -1 $$;
 
--- Returns the expiry and flags of an entry's class, with the archive's time range. `expires` is null
--- if the archive is unreadable. Returns no row if the record has expired or was forgotten.
+-- Returns the expiry and flags of an entry's class, with the archive's time range. `expires` is
+-- null if the archive is unreadable. Returns no row if the record has expired, or an operator has
+-- deleted it.
 --
--- Archives never change, so a forget hides the key with a row in dedup.tombstones, whose `place` is
--- the negated archive id. A level 0 archive was built from one segment (partition of dedup.claims).
--- That segment's tombstones also apply, until the janitor has moved them.
+-- Archives never change, so a deletion hides the key with a row in dedup.tombstones, whose `place`
+-- is the negated archive id. A level 0 archive was built from one segment (partition of
+-- dedup.claims). That segment's tombstones also apply, until the janitor has moved them.
 CREATE OR REPLACE FUNCTION dedup.record_of_class(p_digest uuid, p_archive int, p_class int,
     p_now bigint)
   RETURNS TABLE (expires bigint, flags int, from_ms bigint, to_ms bigint)
   LANGUAGE sql STABLE AS $$
   SELECT archived.expires, archived.flags, archived.from_ms, archived.to_ms
+    -- The outer join turns a missing archive into a row of nulls.
     FROM (SELECT) one_row
     LEFT JOIN (SELECT archive.class_expires[p_class + 1] AS expires,
                       archive.class_flags[p_class + 1] AS flags,
@@ -144,4 +148,5 @@ CREATE OR REPLACE FUNCTION dedup.record_of_class(p_digest uuid, p_archive int, p
       OR p_now < archived.expires AND NOT EXISTS (
            SELECT FROM dedup.tombstones tombstone
             WHERE tombstone.digest = p_digest
+              -- unindexed() makes the planner search by digest, not by place.
               AND dedup.unindexed(tombstone.place IN (-p_archive, archived.segment))) $$;

@@ -1,7 +1,7 @@
--- Helpers of dedup.decide_keys (decide.sql), which decides a batch of checks and claims and explains
--- the parameters that recur here. The requests are parallel arrays, sorted by digest (the key's
--- hash), and an item is a request's position in them. A new key is granted directly: it gets a
--- record and a fence, the number that identifies the grant. Any other key is judged, which means
+-- Helpers of dedup.decide_keys (decide.sql), which decides a batch of checks and claims and
+-- explains the parameters that recur here. The requests are parallel arrays, sorted by digest (the
+-- key's hash), and an item is a request's position in them. A new key is granted directly: it gets
+-- the verdict `first`, a row, and a fence (fencing token). Any other key is judged, which means
 -- that its stored record is compared with the request (judge.sql).
 --
 -- Records are stored in segments (partitions of dedup.claims), of which the current one receives
@@ -15,8 +15,8 @@ CREATE OR REPLACE FUNCTION dedup.is_done_row(meta int, expires bigint, now bigin
   LANGUAGE sql IMMUTABLE AS $$
   SELECT dedup.is_done(meta) AND NOT dedup.has_result(meta) AND now < expires $$;
 
--- Returns the digests that must be judged even without a record, because it is too late to grant
--- them (first_until) or they have a minimum expiry (keep_until).
+-- Returns the digests that must be judged even without a record, because it is too late to accept
+-- them as new (first_until), or their record needs a minimum expiry (keep_until).
 CREATE OR REPLACE FUNCTION dedup.time_limited_keys(p_digests uuid[], p_first_until bigint[],
     p_keep_until bigint[], p_now bigint) RETURNS uuid[] LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
@@ -27,10 +27,10 @@ BEGIN
              AND (p_now >= request.first_until OR request.keep_until IS NOT NULL));
 END $$;
 
--- Finds the keys to judge: those that have a record, and those in p_to_judge. Returns their positions
--- in p_digests and their records, or nulls if there is no such key.
--- It searches the context's segments and archives for p_to_search. It also searches for each
--- candidate (a Bloom filter hit) in the segment or archive that p_locations gives for it.
+-- Finds the keys to judge: those that have a record, and those in p_to_judge. Returns their
+-- positions in p_digests and their records, or nulls if there is no such key. It searches the
+-- context's segments and archives for p_to_search. It also searches for each candidate (a Bloom
+-- filter hit) in the segment or archive that p_locations gives for it.
 CREATE OR REPLACE FUNCTION dedup.find_existing(p_context dedup.context, p_digests uuid[],
     p_to_search uuid[], p_candidates uuid[], p_locations int[], p_to_judge uuid[],
     OUT items int[], OUT records dedup.found) LANGUAGE plpgsql STABLE AS $$
@@ -47,8 +47,7 @@ BEGIN
           UNION SELECT (unnest(v_found.archived)).digest
           UNION SELECT unnest(p_to_judge)
           ORDER BY 1) judged
-   -- Skip digests that are not in the batch: fallback/decide.sql also passes the candidates of
-   -- requests that it leaves to the key's own home.
+   -- Skip candidates that are not in the batch, which fallback/decide.sql may pass.
    WHERE p_digests[width_bucket(judged.digest, p_digests)] = judged.digest;
   IF items IS NULL THEN RETURN; END IF;
   records := dedup.arrange_records(v_found, p_to_judge, p_context.now_ms);
@@ -88,13 +87,13 @@ BEGIN
 END $$;
 
 -- Stores the texts (group, key and owner; see texts.sql) of each granted request that has a group,
--- so that operators can list it. Texts are packed several to a row, unless their topic has
--- keep_key = always.
+-- so that operators can list it. Texts are packed several to a row. Those of a topic with
+-- `keep_key = always` get their own rows, and its claims are indexed for listing (unfinished.sql).
 CREATE OR REPLACE FUNCTION dedup.store_batch_texts(p_segment int, p_topic_ids int[],
     p_keeps_keys boolean[], p_topic_of int[], p_digests uuid[], p_fences bigint[], p_leases bigint[],
     p_groups text[], p_keys text[], p_owners text[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  -- Aggregates take long to set up, so they are skipped if they would remove nothing.
+  -- Aggregates are slow to set up, so skip them if every request's texts are stored and packed.
   IF p_keeps_keys IS NULL AND array_position(p_fences, NULL) IS NULL
     AND array_position(p_groups, NULL) IS NULL THEN
     PERFORM dedup.store_texts(true, ARRAY(SELECT p_topic_ids[unnest(p_topic_of)]), p_segment,

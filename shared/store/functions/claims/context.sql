@@ -4,13 +4,15 @@
 -- keys, and the lock keeps those that the call has seen usable until it ends (janitor/settle.sql).
 -- The context also has the time, and two counters that form the high bits of every fence: the
 -- epoch, which rises with a restore, and the timeline, which rises with a failover (base/home.sql).
--- base/summary.sql explains origin_ms and floor_fence.
+-- A fence is the fencing token of an accepted key. base/summary.sql explains origin_ms and
+-- floor_fence.
 --
 -- The other functions here check that a service instance's view of the home is current.
 
 -- Takes the layout lock and returns the context. Raises an error on a standby, and in a home that
 -- is suspended, as after a restore. p_is_instance is false for applications that call the SQL API,
--- which must not record a server restart; see dedup.timeline_of.
+-- which must not record a server restart, because their open transaction would keep dedup.home
+-- locked (base/timeline.sql).
 CREATE OR REPLACE FUNCTION dedup.read_context(p_is_instance boolean) RETURNS dedup.context
   LANGUAGE plpgsql AS $$
 DECLARE
@@ -21,8 +23,9 @@ BEGIN
          dedup.timeline_of(this_home.timeline, this_home.timeline_boot,
                            p_is_instance OR this_home.timeline_boot IS NULL),
          dedup.now_ms(),
-         -- The end of the log of forgotten keys. It is read before any record, so that a later
-         -- forget has a higher position.
+         -- The last position in the log of keys that operators have deleted, and the count of
+         -- deletions (insert.sql). They are read before any record, so that a later deletion has a
+         -- higher position.
          (SELECT forget.pos FROM dedup.forget_position forget),
          pg_sequence_last_value('dedup.forgotten'),
          layout.current_segment, layout.next_segment, layout.origin_ms, layout.segments,
@@ -30,11 +33,12 @@ BEGIN
     INTO v_context
     FROM dedup.home this_home, dedup.layout_summary layout
    WHERE this_home.suspended IS NULL
+     -- The schema check is slow, so skip it if it has passed since the last restart or restore.
      AND (dedup.is_verified(this_home.tableoid, this_home.verified_table, this_home.verified_start)
           OR dedup.require_unsuspended());
-  IF v_context.timeline = 0 THEN
+  IF v_context.timeline = 0 THEN   -- a standby
     PERFORM dedup.reject_timeline(v_context.timeline);
-  ELSIF v_context.version IS NULL THEN
+  ELSIF v_context.version IS NULL THEN   -- no row, as in a suspended home
     PERFORM dedup.require_unsuspended();
     RAISE serialization_failure USING HINT = 'Roll back and try again.',
       MESSAGE = 'the snapshot of this transaction is from before `dedup migrate`';
@@ -46,16 +50,17 @@ END $$;
 
 -- Returns a row if the home is unchanged since an earlier call: it still has that call's version
 -- (base/summary.sql) and server start time. A running primary never changes its timeline, and any
--- other server has another start time. Call it after dedup.lock_layout.
+-- other server has another start time. version_table detects a version that a dump has copied into
+-- a new table. Call it after dedup.lock_layout.
 CREATE OR REPLACE FUNCTION dedup.unchanged_state(p_version uuid, p_server_start timestamptz)
   RETURNS SETOF dedup.layout_summary LANGUAGE sql STABLE AS $$
   SELECT * FROM dedup.layout_summary layout
    WHERE layout.version = p_version AND layout.version_table = layout.tableoid
      AND pg_postmaster_start_time() = p_server_start $$;
 
--- A cheaper read_context for an instance that has already verified the home at p_version. Returns no
--- row if the home has changed since. The context lacks home_id and secret_id. p_incarnation is the
--- epoch and timeline, as dedup.incarnation_of combines them.
+-- A cheaper read_context for an instance that has already verified the home at p_version. Returns
+-- no row if the home has changed since. The context lacks home_id and secret_id. p_incarnation is
+-- the epoch and timeline, as epoch * 2048 + timeline.
 CREATE OR REPLACE FUNCTION dedup.unchanged_context(p_version uuid, p_server_start timestamptz,
     p_incarnation int, p_now bigint) RETURNS SETOF dedup.context LANGUAGE sql STABLE AS $$
   SELECT NULL::uuid, NULL::bytea, p_incarnation / 2048, p_incarnation % 2048, p_now,
@@ -65,9 +70,10 @@ CREATE OR REPLACE FUNCTION dedup.unchanged_context(p_version uuid, p_server_star
          layout.archives, layout.filter_ids, layout.floor_fence, layout.version
     FROM dedup.unchanged_state(p_version, p_server_start) layout $$;
 
--- Raises serialization_failure if the transaction's snapshot has missed a layout change, as Postgres
--- does when such a snapshot locks a changed row. The lock would block the next change, so DD999
--- rolls the block back to release it at once.
+-- Raises serialization_failure if the transaction's snapshot has missed a layout change, as
+-- Postgres does when such a snapshot locks a changed row. The row lock would block the next change,
+-- so the function raises and catches a private error, DD999, whose rollback releases the lock at
+-- once.
 CREATE OR REPLACE FUNCTION dedup.guard_snapshot() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
@@ -87,8 +93,8 @@ CREATE OR REPLACE FUNCTION dedup.rejection(p_context dedup.context, p_home_id uu
     WHEN p_context.home_id <> p_home_id OR p_context.secret_id <> p_secret_id THEN 'wrong-home'
     WHEN p_context.now_ms > p_not_after THEN 'too-late' END $$;
 
--- Returns `ok` if an instance's call may grant keys, or else why it must be rejected. Raises an error
--- if the timeline is above 2047, because a fence has no room for it.
+-- Returns `ok` if an instance's call may accept keys, or else why it must be rejected. Raises an
+-- error if the timeline is above 2047, because a fence has only 11 bits for it.
 CREATE OR REPLACE FUNCTION dedup.verify_call(p_context dedup.context, p_home_id uuid,
     p_secret_id bytea, p_not_after bigint, p_has_current_topics boolean)
   RETURNS text LANGUAGE plpgsql AS $$
@@ -106,9 +112,10 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.incarnation_of(p_context dedup.context) RETURNS int
   LANGUAGE sql IMMUTABLE AS $$ SELECT p_context.epoch * 2048 + p_context.timeline $$;
 
--- p_locations are the hits in an instance's Bloom filters (p_filters): segment ids and negated archive
--- ids. Replaces those that have left the layout with 0. Their keys have moved to a location that is
--- searched anyway, and later forgets are recorded only there.
+-- p_locations are the hits in an instance's Bloom filters (p_filters): segment ids and negated
+-- archive ids. Replaces those that have left the layout with 0. Their keys have moved to a location
+-- that is searched anyway, and the old location would still show keys that operators have deleted
+-- since.
 CREATE OR REPLACE FUNCTION dedup.live_locations(p_context dedup.context, p_filters uuid[],
     p_locations int[]) RETURNS int[] LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
@@ -119,8 +126,8 @@ BEGIN
       FROM unnest(p_locations) location);
 END $$;
 
--- Returns the context without the segments and archives whose Bloom filters (p_filters) the instance
--- has probed itself. Those need to be searched only for the filters' hits.
+-- Returns the context without the segments and archives whose Bloom filters (p_filters) the
+-- instance has probed itself. Those need to be searched only for the filters' hits.
 CREATE OR REPLACE FUNCTION dedup.without_filtered(p_context dedup.context, p_filters uuid[])
   RETURNS dedup.context LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -151,6 +158,7 @@ DECLARE
 BEGIN
   FOR v_index IN 1 .. cardinality(p_names) LOOP
     CONTINUE WHEN p_names[v_index] IS NULL;
+    -- The subquery reads the time by which all of the topic's records will have expired.
     SELECT topic.topic_id, topic.rules, topic.keep_key,
            (SELECT used.live_until_ms FROM dedup.topic_use used
              WHERE used.topic_id = topic.topic_id ORDER BY 1 DESC LIMIT 1)

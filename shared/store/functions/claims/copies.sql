@@ -1,6 +1,5 @@
 -- Writes copies of records whose keys were accepted elsewhere: by another system or another home.
--- Imports, resharding and recovery call these functions, as does the merge of keys that another
--- home accepted on this home's behalf (fallback/reconcile.sql).
+-- Imports, resharding, recovery and fallback/reconcile.sql call these functions.
 --
 -- A dedup.fact is one key's record in decoded form (base/record.sql). It is stored under the key's
 -- digest (a hash) in a segment, which is a partition of dedup.claims. The caller holds the shared
@@ -29,8 +28,10 @@ BEGIN
   RETURN QUERY SELECT unnest(v_inserted);
 END $$;
 
--- The fence of the digest's reservation (a placeholder row; see dedup.reserve_keys) in the current
--- segment, or null. Read it before looking up the key's record, and pass it to insert_copy.
+-- Returns the fence of the digest's reservation in the current segment, or null. A reservation is a
+-- placeholder row left by a switch of segments (dedup.reserve_keys), and would block the insert.
+-- Read the fence before looking up the key's record, and pass it to insert_copy. That deletes only
+-- this reservation, because a newer one means that a request has accepted the key meanwhile.
 CREATE OR REPLACE FUNCTION dedup.reservation_of(p_digest uuid) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
   RETURN (SELECT claim.fence FROM dedup.claims claim
@@ -61,9 +62,9 @@ BEGIN
   IF NOT FOUND THEN PERFORM dedup.raise_key_busy(); END IF;
 END $$;
 
--- Removes the row that a lookup has found. Raises lock_not_available if it has changed since.
--- A frozen segment is being archived and cannot change, so a row in dedup.tombstones hides the key
--- instead. An archived record stays, because a row in a segment takes precedence over it.
+-- Removes the row that a lookup has found. Raises lock_not_available if it has changed since. A
+-- frozen segment is being archived and cannot change, so a row in dedup.tombstones hides the key
+-- instead. An archived record is left alone; dedup.judge_records chooses between it and a new row.
 CREATE OR REPLACE FUNCTION dedup.remove_found(p_found dedup.found_record) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE

@@ -1,15 +1,16 @@
--- Decides a batch of checks and claims, for service instances, homes that decide on behalf of
--- another home (fallback/decide.sql) and applications that call the SQL API.
+-- Decides a batch of checks and claims. Service instances, applications that call the SQL API, and
+-- fallback/decide.sql all use this one function.
 --
 -- A key is stored under its digest (a hash), in a location: a segment, which is a partition of
--- dedup.claims, or an archive of old keys. A new key is granted: it gets `first`, and a row in the
--- current segment. That costs one index probe and the insert, and a recent duplicate costs only the
--- probe. Any other key is judged: its record is compared with the request (verdict.sql).
+-- dedup.claims, or an archive of old keys. A new key is granted: it gets `first`, a fence (fencing
+-- token), and a row in the current segment. That costs one index probe and the insert, and a recent
+-- duplicate costs only the probe. Any other key is judged: its record is compared with the request
+-- (verdict.sql).
 --
--- The lookups take no row locks. If another transaction changes a key before the write, the steps
--- repeat. The caller sets lock_timeout, forces generic plans, and afterwards calls
--- dedup.mark_topics_used, which tracks each topic's latest expiry. An array that would be empty, or
--- have only nulls, may be null.
+-- The lookups take no row locks. If another transaction changes a key before the write, the four
+-- steps in the body repeat as a new attempt. The caller sets lock_timeout, forces generic plans,
+-- and afterwards calls dedup.mark_topics_used, which tracks each topic's latest expiry. An array
+-- that would be empty, or have only nulls, may be null.
 --
 --   p_context                  the home's time, segments and archives, and the base time of
 --                              stored times, origin_ms (context.sql)
@@ -18,23 +19,25 @@
 --   p_topic_states             its settings. If null, they are read when a key must be judged
 --   p_topic_ids, p_keeps_keys  its id, and whether it has keep_key = always
 -- The caller's own search, in the Bloom filters that it holds in memory:
---   p_filters                  the filters that it has probed. Their locations are searched only for hits
+--   p_filters                  the filters that it has probed. Their locations are searched only
+--                              for hits
 --   p_candidates, p_locations  each hit: a digest, and a segment id or a negated archive id
 -- One element per request:
---   p_digests                  distinct and sorted, so that overlapping calls wait instead of deadlocking
+--   p_digests                  distinct and sorted, so that overlapping calls do not deadlock
 --   p_request_hashes           the hash of its request id, which identifies a retry
+--   p_fingerprints             the hash of its payload's fingerprint, or 0
 --   p_topic_of                 the position of its topic in the arrays above
 --   p_windows, p_leases        in ms. A check has no lease
 --   p_first_until              a key without a record is granted only before this time
 --   p_keep_until               the record does not expire before this time
 --   p_groups to p_owners       stored for listing the claim (texts.sql), unless the group is null
 -- Flags:
---   p_returns_done_rows        the caller can derive a verdict from a row in `done`. Enables step 1
---   p_expects_new              duplicates are rare, so start with attempt 0, which skips most probes
+--   p_returns_done_rows        the caller derives verdicts from the rows in `done`. Enables step 1
+--   p_expects_new              duplicates are rare, so start with attempt 0. It skips most probes,
 --                              and relies on the unique index to detect a duplicate
---   p_is_shared                the call combines large batches, which must not wait for each other. If
---                              a key is locked or keeps changing, change nothing and return `blocked`
--- Results, with each request in one of the three arrays:
+--   p_is_shared                the call combines large batches, which must not delay each other.
+--                              If a key is locked or keeps changing, undo all and return `blocked`
+-- Results. If the status is ok, each request is in exactly one of the three arrays:
 --   status                     ok, blocked, or stale-topics if a topic no longer has its revision
 --   fences                     by request: the fence of a new key, or null
 --   done                       eight values per completed record of step 1: the request's position,
@@ -50,10 +53,10 @@ CREATE OR REPLACE FUNCTION dedup.decide_keys(p_context dedup.context,
     OUT status text, OUT fences bigint[], OUT done bigint[], OUT decisions dedup.decision[])
   LANGUAGE plpgsql AS $$
 DECLARE
-  v_probes_current boolean;   -- whether step 1 runs: the caller's filters cover all other locations
+  v_probes_current boolean;   -- whether step 1 runs: Bloom filters cover all other locations
   v_row            dedup.claims;
   v_item           int;
-  v_new_digests    uuid[];    -- by request: its digest, or null once the key is done or must be judged
+  v_new_digests    uuid[];    -- by request: its digest, or null once it is done or to be judged
   v_to_judge       uuid[];
   v_existing       record;
   v_items          int[];     -- the positions of the keys to judge
@@ -116,7 +119,7 @@ BEGIN
       END IF;
 
       -- 3. Grant the new keys. While the janitor switches to the next segment (janitor/rotate.sql),
-      -- reserve them there too.
+      -- also insert placeholder rows there, so that a concurrent insert of the same key collides.
       IF v_items IS NULL OR cardinality(v_items) < cardinality(p_digests) THEN
         IF p_context.next_segment IS NOT NULL THEN
           PERFORM dedup.reserve_keys(p_context.next_segment, v_new_digests);
@@ -131,7 +134,8 @@ BEGIN
         END IF;
       END IF;
 
-      -- 4. Judge the rest. Some are granted like new keys, such as one whose record was forgotten.
+      -- 4. Judge the rest. Some are granted like new keys, such as one whose row an operator has
+      -- hidden by deleting the key.
       IF v_items IS NOT NULL THEN
         v_judged := dedup.decide_existing(p_context, v_topics, v_existing.records, v_items, fences,
           ARRAY(SELECT to_judge
@@ -151,7 +155,7 @@ BEGIN
       v_to_judge := NULL;
       v_items := NULL;
       IF SQLSTATE = '55P03' THEN   -- lock_not_available
-        -- An application's open transaction may hold the lock for long, so do not wait for it again.
+        -- An application's open transaction may hold the lock for long, so do not wait again.
         EXIT WHEN p_is_shared OR dedup.is_sql_caller_open();
       ELSE
         PERFORM dedup.require_fresh_snapshots();
@@ -159,7 +163,7 @@ BEGIN
     END;
   END LOOP;
 
-  -- A key is locked or keeps changing. Decide each one separately, so that it cannot fail the others.
+  -- A key is locked or keeps changing. Decide each key separately, so that one cannot fail all.
   IF p_is_shared THEN status := 'blocked'; RETURN; END IF;
   v_items := ARRAY(SELECT generate_subscripts(p_digests, 1));
   v_topics := coalesce(p_topic_states,

@@ -1,13 +1,15 @@
--- Stores and probes the Bloom filters of archives, the read-only form of old records (archives.sql).
--- The janitor stores the filters. Instances probe copies in memory, and lookup.sql probes the stored
--- ones for callers that have no copy, in order to skip the archives that cannot hold a key.
+-- Stores and probes the Bloom filters of archives, the read-only form of old records
+-- (archives.sql). The janitor stores the filters. Instances probe copies in memory, and lookup.sql
+-- probes the stored ones for callers that have no copy, in order to skip the archives that cannot
+-- hold a key.
 --
 -- A filter is a list of 32-byte blocks, and all bits of one key are in the same block. It is stored
 -- as chunks of 8,192 blocks, each split into pages of 30 blocks (960 bytes). Each page is a row of
--- dedup.filter_chunks, and eight rows fill a Postgres page. `dedup_core::cold::filter` defines the bits.
+-- dedup.filter_chunks, sized so that eight rows fill one 8 kB heap page. `dedup_core::cold::filter`
+-- defines the bits, which follow Parquet's split-block Bloom filter.
 
--- The checksum also covers the page's position and the filter's size, because both decide which bits
--- a key has.
+-- The checksum also covers the page's position and the filter's size, because both decide which
+-- bits a key has. The shifts pack the three numbers into one seed.
 CREATE OR REPLACE FUNCTION dedup.page_checksum(data bytea, filter_id uuid, blocks bigint, chunk int,
     page int) RETURNS int LANGUAGE sql IMMUTABLE AS $$
   SELECT hash_array(ARRAY[data])
@@ -23,12 +25,14 @@ CREATE OR REPLACE FUNCTION dedup.store_filter_chunk_v1(p_filter uuid, p_blocks b
            substring(p_data FROM page * 960 + 1 FOR 960) data $$;
 GRANT EXECUTE ON FUNCTION dedup.store_filter_chunk_v1(uuid, bigint, int, bytea) TO dedup_janitor;
 
--- Tests the bit that the hash and salt select in the 32-bit word that starts at bit word_at.
+-- Tests the bit that the hash and salt select in the 32-bit word that starts at bit word_at. The
+-- bit's number is the top 5 bits of their 32-bit product.
 CREATE OR REPLACE FUNCTION dedup.has_filter_bit(data bytea, word_at bigint, hash int, salt bigint)
   RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
   SELECT get_bit(data, word_at + ((hash * salt) >> 27 & 31)) = 1 $$;
 
 -- Tests the block that starts at bit `at` of a page. A key sets one bit in each of its eight words.
+-- The constants are Parquet's salts.
 CREATE OR REPLACE FUNCTION dedup.block_may_hold(data bytea, at bigint, hash int) RETURNS boolean
   LANGUAGE sql IMMUTABLE AS $$
   SELECT dedup.has_filter_bit(data, at, hash, x'47b6137b'::bigint)
@@ -40,8 +44,8 @@ CREATE OR REPLACE FUNCTION dedup.block_may_hold(data bytea, at bigint, hash int)
      AND dedup.has_filter_bit(data, at + 192, hash, x'9efc4947'::bigint)
      AND dedup.has_filter_bit(data, at + 224, hash, x'5c6bfb31'::bigint) $$;
 
--- Returns each pair of a digest (a key's hash) and an archive that may hold it. The digest's first 32
--- bits (`high`) select the block, and the next 32 (`low`) select the bits in it. A page that is
+-- Returns each pair of a digest (a key's hash) and an archive that may hold it. The digest's first
+-- 32 bits (`high`) select the block, and the next 32 (`low`) select the bits in it. A page that is
 -- missing, damaged or without a checksum excludes nothing. OFFSET 0 makes the planner compute each
 -- value once.
 CREATE OR REPLACE FUNCTION dedup.probe_filters(p_digests uuid[], p_archives int[])

@@ -1,6 +1,6 @@
 -- Finishes claims, which means to complete, release or extend them, for instances, applications
 -- that call the SQL API, and operators. A request (dedup.finish_item) can change a record only if
--- its claim token has the record's current fence.
+-- its claim token has the record's current fence (fencing token), which rises with each new owner.
 --
 -- A record is what the home stores for a key, under its digest (a hash). A dedup.fact is a decoded
 -- record, in which `meta` is the state, `ends` the end of the lease and `expires` the end of the
@@ -11,14 +11,16 @@
 -- ends a verification: a consumer's check of whether the work of a key in doubt ran (verify.sql).
 -- Each request gets a dedup.finish_row as its response, with one of these statuses:
 --   done, released, extended  the operation was applied
---   happened                  a completion has ended a verification; verify.sql has further statuses
+--   happened                  a completion has ended a verification; see verify.sql for others
 --   replayed                  the same completion or release was applied before
 --   already-completed         it was completed before, with another outcome or result
---   lease-lost, forgotten     the token is no longer valid. The row has the key's current record, if any
---   busy, contended           the key is locked; base/codes.sql explains the difference
+--   lease-lost                the token is no longer valid. The row has the key's record, if any
+--   forgotten                 an operator has deleted the key, or all keys of its topic or group
+--   busy, contended           the key is locked: possibly for long (busy), or briefly (contended)
 
--- Whether a claim was forgotten with its topic or group. Such a forget stores a floor in
--- dedup.floors: the lowest fence that is still valid. The floor of a whole topic has the group ''.
+-- Whether an operator has deleted all keys of the claim's topic or group. That leaves the rows in
+-- place, and stores a floor in dedup.floors: the lowest fence that is still valid. The floor of a
+-- whole topic has the group ''.
 CREATE OR REPLACE FUNCTION dedup.is_floored(p_topic text, p_group text, p_fence bigint)
   RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -58,7 +60,8 @@ DECLARE
   v_records dedup.found_record[];
   v_current dedup.found;
 BEGIN
-  -- The segments are sorted newest first, so the first probe usually finds the claim.
+  -- The segments are sorted newest first, so the first probe usually finds the claim. OFFSET 0
+  -- keeps the subquery one index probe per segment, instead of a join.
   v_records := ARRAY(
     SELECT (SELECT decoded.record
               FROM (SELECT unnest(p_context.segments) AS segment) searched,
@@ -78,8 +81,8 @@ BEGIN
 END $$;
 
 -- Returns the record of a running claim as the operation leaves it, and writes nothing. p_topic is
--- null if the topic does not exist in this home. p_replaced describes the previous attempt, which the
--- release not_started restores.
+-- null if the topic does not exist in this home. p_replaced describes the previous attempt, which
+-- the release not_started restores.
 CREATE OR REPLACE FUNCTION dedup.finished_claim(p_record dedup.fact, p_operation text,
     p_request dedup.finish_item, p_topic dedup.topics, p_replaced jsonb)
   RETURNS dedup.fact LANGUAGE plpgsql IMMUTABLE AS $$
@@ -88,11 +91,14 @@ DECLARE
 BEGIN
   p_record.ends := p_record.at_ms;   -- at_ms is the time of the lookup
   IF p_operation = 'complete' THEN
+    -- A receipt identifies the consumer's inbox table. It is stored in place of the request hash,
+    -- which a completed claim no longer needs.
     p_record.meta := dedup.with_receipt(
       dedup.completed_meta(p_record.meta, p_request.failed, p_request.result_hash IS NOT NULL),
       p_request.inbox_receipt);
     p_record.request_hash := coalesce(p_request.inbox_receipt, p_record.request_hash);
   ELSIF p_operation = 'extend' THEN
+    -- A lease is at most as long as the window.
     p_record.ends := p_record.at_ms + least(p_request.lease_ms, p_record.expires - p_record.first_seen);
   ELSIF p_operation = 'not_started' THEN
     p_record := dedup.restored_claim(p_record, p_replaced, p_topic.rules);
@@ -232,7 +238,8 @@ BEGIN
     IF v_record.fence = v_request.fence AND NOT dedup.is_running(v_record.meta) THEN
       v_verification := dedup.open_verification(v_record);
     END IF;
-    -- floor_fence is the home's highest floor, so most tokens need no lookup in dedup.floors.
+    -- floor_fence is the home's highest floor, so most tokens need no lookup in dedup.floors. If
+    -- the key's record has another fence or is a check's, the response is lease-lost instead.
     IF v_request.fence < p_context.floor_fence
       AND (v_record.fence <> v_request.fence OR dedup.is_check(v_record.meta)) IS NOT TRUE
       AND dedup.is_claim_floored(v_request.topic, v_request.grp, v_request.digest, v_request.fence) THEN
@@ -257,6 +264,7 @@ BEGIN
                                          'happened', NULL);
         v_responses[v_item].status := 'happened';
       END IF;
+      -- A claim that is held in doubt does not expire, whatever its row says (holds.sql).
       IF dedup.is_held(v_record.meta, v_record.expires, v_record.ends, v_record.at_ms,
                        v_topic.rules, v_topic.hold_from_ms) THEN
         v_responses[v_item].expires := dedup.forever();
@@ -308,8 +316,8 @@ BEGIN
   RETURN NULL;
 END $$;
 
--- The entry point for instances. Finishes all requests together, or one by one if a claim is locked
--- or keeps changing.
+-- For calls from instances. Finishes all requests together, or one by one if a claim is locked or
+-- keeps changing.
 CREATE OR REPLACE FUNCTION dedup.finish(p_context dedup.context, p_operation text,
     p_requests dedup.finish_item[]) RETURNS dedup.finish_row[] LANGUAGE plpgsql
   SET lock_timeout = '25ms' AS $$

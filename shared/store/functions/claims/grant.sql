@@ -1,11 +1,11 @@
--- Grants keys: writes a new record for each request that gets `first`. judge.sql and takeover.sql
--- call dedup.grant_keys with dedup.request values (checks and claims), which may mix topics,
--- windows and leases. Each grant gets a fence, the rising number that identifies it, and a row
--- under the key's digest (a hash) in the current segment, the partition of dedup.claims that
--- receives new keys. A dedup.context has the call's time and segments (context.sql).
+-- Grants keys. A grant is the verdict `first`, together with the new row that records it. judge.sql
+-- and takeover.sql call dedup.grant_keys with dedup.request values (checks and claims), which may
+-- mix topics, windows and leases. Each grant gets a fence (a rising fencing token), and a row under
+-- the key's digest (a hash) in the current segment, the partition of dedup.claims that receives new
+-- keys. A dedup.context has the call's time and segments (context.sql).
 --
--- This file also manages reservations, the placeholder rows that prevent a double grant while the
--- janitor switches segments.
+-- This file also manages reservations, the placeholder rows that keep a key from being granted
+-- twice while the janitor switches segments.
 
 -- The request's window, lengthened if necessary to reach its minimum expiry (keep_until).
 CREATE OR REPLACE FUNCTION dedup.window_of(p_request dedup.request, p_now bigint) RETURNS bigint
@@ -121,13 +121,14 @@ BEGIN
 END $$;
 
 -- Inserts placeholder rows, called reservations, into the next segment. While the janitor switches
--- segments (janitor/rotate.sql), other transactions may already grant keys there, and a reservation
--- makes two grants of a key collide in that segment's unique index. A reservation's fence
--- distinguishes it from a later one.
+-- segments (janitor/rotate.sql), other transactions may already grant keys there, and no unique
+-- index spans two segments. A reservation makes two grants of a key collide in the next segment's
+-- index. Its fence is a bare counter value, which marks it as a reservation and distinguishes it
+-- from a later one.
 CREATE OR REPLACE FUNCTION dedup.reserve_keys(p_segment int, p_digests uuid[])
   RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  v_long_ago constant int := -2147483648;
+  v_long_ago constant int := -2147483648;   -- the earliest stored time, so the row has expired
 BEGIN
   INSERT INTO dedup.claims
       (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
@@ -137,9 +138,9 @@ BEGIN
      WHERE digest IS NOT NULL;
 END $$;
 
--- Deletes the reservations that would block the grants of p_digests, among the rows that the lookup
--- read (p_stored). That is safe: each belongs to a committed grant, which the lookup saw too. A
--- reservation made after the lookup stays, and makes the insert fail.
+-- Deletes the reservations that would block the grants of p_digests, but only those that the lookup
+-- read (p_stored). Each of those committed together with its grant, so the verdict already accounts
+-- for that grant. A later reservation stays, and makes the insert fail.
 CREATE OR REPLACE FUNCTION dedup.delete_reservations(p_context dedup.context,
     p_stored dedup.claims[], p_digests uuid[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN

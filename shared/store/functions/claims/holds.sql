@@ -1,13 +1,14 @@
--- Decides whether a claim is held, for lookups and for the functions that finish claims. A held claim
--- does not expire, but waits for a verification (verify.sql) or an operator. In a topic with
--- `on_failure: hold`, a claim is held once it is in doubt, or if it is still open when its window ends.
+-- Decides whether a claim is held, for lookups and for the functions that finish claims. A held
+-- claim does not expire, but waits for a verification (verify.sql) or an operator. In a topic with
+-- `on_failure: hold`, a claim is held if it is released as failed, or if its lease or window ends
+-- while it is running.
 --
--- The row keeps its original expiry, so that a change of the policy rewrites no records. Instead, the
--- lookup reports in the decoded record (dedup.fact) that it never expires, so every verdict treats it
--- correctly without knowing about holds.
+-- The row keeps its original expiry, so that a change of the policy rewrites no records. Instead,
+-- the lookup reports in the decoded record (dedup.fact) that it never expires, so every verdict
+-- treats it correctly without knowing about holds.
 
--- Whether a claim is open (neither completed nor freed for a retry), and is in doubt or past the
--- end of its lease (`ends`) or window (`expires`).
+-- Whether a claim would be held under that policy. `ends` is the end of its lease, and `expires`
+-- the end of its window. An open claim is either running or stored as in_doubt (base/record.sql).
 CREATE OR REPLACE FUNCTION dedup.is_overdue(meta int, expires bigint, ends bigint, now bigint)
   RETURNS boolean LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT dedup.is_open(meta) AND (NOT dedup.is_running(meta) OR now >= least(expires, ends)) $$;
@@ -21,8 +22,9 @@ CREATE OR REPLACE FUNCTION dedup.is_held(meta int, expires bigint, ends bigint, 
 
 -- is_held for a row of dedup.claims, whose times are offsets from its partition's origin_ms. The
 -- row names no topic, so that comes from the claim's texts (its topic, group, key and owner; see
--- texts.sql). A claim that was forgotten with its topic or group is not held: forgetting stores a
--- minimum fencing token in dedup.floors, and claims with a lower one count as deleted.
+-- texts.sql). A claim is not held if an operator has deleted all keys of its topic or group. That
+-- stores a minimum fence (fencing token) in dedup.floors, and claims with a lower one count as
+-- deleted.
 CREATE OR REPLACE FUNCTION dedup.is_held_row(p_row dedup.claims, p_now bigint) RETURNS boolean
   LANGUAGE plpgsql STABLE SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_bitmapscan = off SET jit = off AS $$
@@ -32,6 +34,7 @@ DECLARE
   v_ends    bigint := dedup.t_out(v_origin, p_row.ends);
 BEGIN
   IF dedup.is_overdue(p_row.meta, v_expires, v_ends, p_now) IS NOT TRUE THEN RETURN false; END IF;
+  -- OFFSET 0 keeps the read of the topic an index probe, instead of a join.
   RETURN EXISTS (
     SELECT FROM dedup.text_of(p_row.digest, p_row.fence, p_row.meta) texts,
            LATERAL (SELECT * FROM dedup.topics t WHERE t.topic_id = texts.topic_id OFFSET 0) topic
@@ -53,8 +56,8 @@ BEGIN
   RETURN p_found;
 END $$;
 
--- Undoes without_expiry: returns the record with the expiry that its row has. Use this for any record
--- that is written back.
+-- Undoes without_expiry: returns the record with the expiry that its row has. Use this for any
+-- record that is written back.
 CREATE OR REPLACE FUNCTION dedup.stored_fact(p_found dedup.found_record) RETURNS dedup.fact
   LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -82,8 +85,8 @@ CREATE OR REPLACE FUNCTION dedup.expiry_after_hold(p_record dedup.fact, p_topic 
 
 -- Extends two things that must last as long as a record, after expiry_after_hold has given it a new
 -- window. One is the latest expiry of the topic's records (dedup.topic_use). The other exists only
--- if another home accepted the key on this home's behalf: the row of dedup.taken that names that
--- home, which is needed until origin_until_ms (fallback/grants.sql).
+-- if another region's database accepted the key, as during an outage of this one: the row of
+-- dedup.taken that says which (fallback/grants.sql).
 CREATE OR REPLACE FUNCTION dedup.record_new_window(p_record dedup.fact, p_topic_id int) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE

@@ -1,18 +1,17 @@
--- The one insert that grants keys, which means that they get a record and the verdict `first`. REST
--- requests, the SQL API, state machine events and decisions on behalf of another home all reach it.
--- Each key's row goes into a segment (a partition of dedup.claims), under its digest (a hash), and
--- gets a fence, the rising number that identifies the grant. base/record.sql explains the columns.
+-- Inserts the row of every key that gets the verdict `first`. The row goes into a segment (a
+-- partition of dedup.claims), under the key's digest (a hash). It gets a fence: a fencing token,
+-- which must be higher than any that the key had before. base/record.sql explains the columns.
 
--- The end of a window or lease of p_span ms that begins now, encoded as a segment stores it. p_origin
--- is the time from which the segment's stored times count (base/clock.sql).
+-- The end of a window or lease of p_span ms that begins now, as a segment stores it: a 4-byte
+-- offset from p_origin, the segment's base time (base/clock.sql).
 CREATE OR REPLACE FUNCTION dedup.stored_end(p_origin bigint, p_now bigint, p_span bigint) RETURNS int
   LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
   RETURN dedup.t_in(p_origin, dedup.after(p_now, p_span));
 END $$;
 
--- The request hash that is stored for a grant without a request id. No request has this hash, so none
--- counts as a retry of that grant.
+-- The request hash of a row whose request had no id. It is a placeholder that matches no real hash,
+-- so no later request counts as a retry. 0 and 1 mark other kinds of rows.
 CREATE OR REPLACE FUNCTION dedup.no_request_hash() RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
   SELECT 2::bigint $$;
 
@@ -21,17 +20,23 @@ CREATE OR REPLACE FUNCTION dedup.no_request_hash() RETURNS bigint LANGUAGE sql I
 -- ON CONFLICT would make every insert 50% more expensive.
 --
 -- Request hashes, fingerprints, leases and attempts are optional. A check has no lease, and a lease
--- ends with its window at the latest. p_forget_count (a sequence that counts forgets) and the
--- optional p_forget_pos (the end of the log of forgotten keys) reveal a concurrent forget; see
--- redraw_fences. Read them together with p_fence_prefix, which is the high bits of the home's
--- fences.
+-- ends with its window at the latest. p_fence_prefix is the high bits of the new fences.
+--
+-- An operator can delete ("forget") a key, so that it is accepted again. That allows a race: after
+-- this call has chosen a fence, another accepts the key with a higher one, an operator deletes that
+-- row, and this insert succeeds with the lower fence. Two arguments detect such deletions:
+--   p_forget_count  the value of the sequence dedup.forgotten, which rises with each deletion
+--   p_forget_pos    the last position in dedup.forget_log, which lists the deleted keys. Optional
+-- The caller must read both no later than p_fence_prefix, because another call may get a higher
+-- prefix, and so a higher fence, at any time after that.
 CREATE OR REPLACE FUNCTION dedup.insert_records(p_segment int, p_fence_prefix bigint,
     p_forget_pos bigint, p_forget_count bigint, p_origin bigint, p_now bigint, p_digests uuid[],
     p_request_hashes bigint[], p_fingerprints int[], p_windows bigint[], p_leases bigint[],
     p_attempts int[]) RETURNS bigint[] LANGUAGE plpgsql AS $$
 DECLARE
   v_stored_now     int := dedup.t_in(p_origin, p_now);
-  -- Up to this span, an end is stored in exact milliseconds, so an addition can replace stored_end.
+  -- Offsets count milliseconds up to 2^30 (12.4 days), and seconds beyond that. For a span that
+  -- ends within that range, an addition can replace the call of stored_end.
   v_exact_span_max bigint := CASE WHEN v_stored_now = p_now - p_origin
                                   THEN 1073741824::bigint - v_stored_now END;
   v_fences         bigint[] := ARRAY(
@@ -65,10 +70,9 @@ BEGIN
   RETURN v_fences;
 END $$;
 
--- Gives a new fence to each inserted key that was forgotten after p_forget_pos, and returns all fences.
--- While the insert waited, such a key may have been granted with a higher fence and then forgotten,
--- and a key's fences must always rise. All keys get a new fence if p_forget_pos is null, or if an old
--- snapshot may hide entries of the forget log.
+-- Repairs the race described above: gives a new fence to each inserted key that was deleted after
+-- p_forget_pos, and returns all fences. Every key gets a new one if p_forget_pos is null, or if the
+-- transaction's snapshot may be too old to show the deletion.
 CREATE OR REPLACE FUNCTION dedup.redraw_fences(p_segment int, p_forget_pos bigint, p_digests uuid[],
     p_fences bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS $$
 DECLARE
@@ -79,6 +83,8 @@ BEGIN
       FROM unnest(p_digests) WITH ORDINALITY inserted(digest, item)
      WHERE inserted.digest IS NOT NULL
        AND (p_forget_pos IS NULL OR current_setting('transaction_isolation') <> 'read committed'
+            -- Probe the index on digest, once per key: unindexed() rules out the index on pos, and
+            -- OFFSET 0 keeps the planner from reading the log into a hash table.
             OR EXISTS (SELECT FROM dedup.forget_log forget
                         WHERE forget.digest = inserted.digest
                           AND dedup.unindexed(forget.pos > p_forget_pos)

@@ -2,8 +2,8 @@
 -- dedup.decide_keys (decide.sql) and state machine events. To judge is to compare a request with
 -- its key's record, by the rules in verdict.sql. The input is a dedup.found, which is the result of
 -- a lookup (lookup.sql) and contains what is stored for each key, in decoded form (dedup.fact). The
--- output is a dedup.decisions: a fence for each new key, and a dedup.decision with the resulting
--- record for every other request.
+-- output is a dedup.decisions: a fence (fencing token) for each new key, and a dedup.decision with
+-- the resulting record for every other request.
 
 -- Returns, for each request, its record and verdict, or null if it has no record. If a key is both
 -- archived and in dedup.claims, the archived record is used only if the row is expired, released or
@@ -13,6 +13,7 @@ CREATE OR REPLACE FUNCTION dedup.judge_records(p_topics dedup.topic_state[],
   RETURNS dedup.found_record[] LANGUAGE plpgsql STABLE AS $$
 BEGIN
   IF p_found IS NULL THEN RETURN NULL; END IF;
+  -- Each OFFSET 0 makes the planner compute the subquery's columns once, instead of at every use.
   RETURN ARRAY(
     SELECT CASE WHEN (judged.archived).kind IS NOT NULL
                  AND coalesce(judged.verdict, 'expired') IN ('expired', 'released', 'lapsed')
@@ -34,9 +35,9 @@ BEGIN
 END $$;
 
 -- Acts on the verdicts in p_records, the result of judge_records: grants new keys (stores them and
--- returns `first`), replaces records and renews leases, each for all requests at once. p_stored are
--- the rows that the lookup read. Raises unique_violation or DD998 (dedup.raise_record_changed) if
--- another transaction has changed one of the keys since.
+-- returns `first`), replaces records and renews leases (takeover.sql), each for all requests at
+-- once. p_stored are the rows that the lookup read. Raises unique_violation or DD998
+-- (dedup.raise_record_changed) if another transaction has changed one of the keys since.
 CREATE OR REPLACE FUNCTION dedup.write_decisions(p_context dedup.context,
     p_topics dedup.topic_state[], p_requests dedup.request[], p_records dedup.found_record[],
     p_stored dedup.claims[]) RETURNS dedup.decisions LANGUAGE plpgsql AS $$
@@ -71,6 +72,7 @@ BEGIN
     END CASE;
   END LOOP;
   IF v_fences IS NULL AND v_granted_digests IS NOT NULL THEN
+    -- Placeholder rows from a switch of segments would block the inserts (grant.sql).
     PERFORM dedup.delete_reservations(p_context, p_stored, v_granted_digests);
     IF cardinality(v_granted_digests) IS DISTINCT FROM cardinality(v_replaced_items) THEN
       v_fences := dedup.grant_keys(p_context, p_topics, p_requests, p_records);
@@ -125,8 +127,9 @@ BEGIN
   RETURN (array_fill(NULL::bigint, ARRAY[cardinality(p_requests)]), v_decisions)::dedup.decisions;
 END $$;
 
--- Raises serialization_failure if the transaction keeps one snapshot throughout. After losing a key
--- to a concurrent grant, only a new snapshot can see the winner's record, so a retry would not help.
+-- Raises serialization_failure if the transaction keeps one snapshot throughout. If another
+-- transaction has just accepted the key, only a new snapshot can see its record, so a retry would
+-- not help.
 CREATE OR REPLACE FUNCTION dedup.require_fresh_snapshots() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN

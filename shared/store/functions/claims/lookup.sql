@@ -1,7 +1,7 @@
 -- Finds the records of keys, for checks, claims and every other reader. A key is stored under its
 -- digest (a hash), in a segment (a partition of dedup.claims) or in an archive (archives.sql). A
--- candidate is a digest that a Bloom filter has matched, and its location is that filter's segment id
--- or negated archive id. The entry point, find_records, returns a dedup.found with these arrays:
+-- candidate is a digest that a Bloom filter has matched, and its location is that filter's segment
+-- id or negated archive id. The entry point, find_records, returns a dedup.found with these arrays:
 --   stored    every row that was read
 --   records   by digest, a dedup.found_record: the row that counts, also decoded as a dedup.fact
 --   archived  by digest, the archived record as a dedup.fact
@@ -11,10 +11,11 @@
 -- record that is moving to another segment or archive.
 
 -- Returns a row with its times converted from offsets to its segment's origin_ms into Unix
--- milliseconds, or nothing if lookups must ignore it. A frozen segment is being archived and never
--- changes: its unfinished claims have moved to a newer one, and rows in dedup.tombstones, whose
--- `place` is the segment's id, hide its forgotten keys. A cold segment has been archived, but stays
--- readable for transactions that read the list of segments before that.
+-- milliseconds, or nothing if lookups must ignore it. A frozen segment is being archived, and is
+-- read-only. Only its completed rows count, because its unfinished claims continue in a newer
+-- segment. If an operator deletes one of its keys, a row in dedup.tombstones, whose `place` is the
+-- segment's id, hides it. A cold segment has been archived, but stays readable for transactions
+-- that read the list of segments before that.
 CREATE OR REPLACE FUNCTION dedup.decode_row(p_row dedup.claims)
   RETURNS TABLE (segment_id int, digest uuid, fence bigint, request_hash bigint, fingerprint int,
                  first_seen bigint, expires bigint, ends bigint, meta int, frozen boolean)
@@ -30,6 +31,7 @@ CREATE OR REPLACE FUNCTION dedup.decode_row(p_row dedup.claims)
           OR segment.state IN ('frozen', 'cold') AND dedup.is_done(p_row.meta) AND NOT EXISTS (
                SELECT FROM dedup.tombstones tombstone
                 WHERE tombstone.digest = p_row.digest
+                  -- unindexed() makes the planner search by digest, not by place.
                   AND dedup.unindexed(tombstone.place = p_row.segment_id)))
   OFFSET 0 $$;
 
@@ -62,9 +64,8 @@ END $$;
 
 -- Searches p_archives for all digests, and the archive of each candidate for that candidate.
 -- Returns at most one record per digest, or null. A key that is found counts even if another
--- archive is unreadable. If several archives have the key, an entry with a fingerprint or inbox
--- receipt (base/record.sql) wins over an imported one without, as its row did before it was
--- archived.
+-- archive is unreadable. If several archives have the key, an entry with details (a fingerprint or
+-- inbox receipt) wins over an imported one without, as its row did before it was archived.
 CREATE OR REPLACE FUNCTION dedup.find_archived(p_digests uuid[], p_archives int[],
     p_candidates uuid[], p_locations int[], p_now bigint)
   RETURNS dedup.fact[] LANGUAGE plpgsql STABLE AS $$
@@ -86,8 +87,8 @@ BEGIN
   -- False positives of the filters end here, without the start-up cost of the next statement.
   IF p_candidates IS NULL THEN RETURN NULL; END IF;
   -- An entry's `class` is an index into its archive's list of expiries and flags. An archive stores
-  -- no fence, so 0 stands for it. Without an exact first_seen, the archive's time range takes its
-  -- place.
+  -- no fence (fencing token), so 0 stands for it. Without an exact first_seen, the record has the
+  -- archive's time range in first_seen and `ends`.
   RETURN ARRAY(
     SELECT DISTINCT ON (matched.digest)
            CASE WHEN archived.expires IS NULL
@@ -138,8 +139,9 @@ BEGIN
   RETURN v_found;
 END $$;
 
--- Puts the result of search_records in the order of p_digests, with null for a new key. It leaves out
--- the records of other digests: the full join gives them no position, so they sort after the LIMIT.
+-- Puts the result of search_records in the order of p_digests, with null for a new key. It leaves
+-- out the records of other digests: the full join gives them no position, so they sort after the
+-- LIMIT.
 CREATE OR REPLACE FUNCTION dedup.arrange_records(p_found dedup.found, p_digests uuid[], p_now bigint)
   RETURNS dedup.found LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -169,13 +171,14 @@ BEGIN
 END $$;
 
 -- Returns, for each digest, the row that is its record, or null. A key can have rows in several
--- segments. They rank by being unexpired, then by state (dedup.row_precedence), then by highest
--- fence. Reservations (placeholder rows; see dedup.reserve_keys) are ignored, and a claim that is
--- held in doubt is returned as never expiring (holds.sql).
+-- segments. An unexpired row wins, then the state decides (done, then open, then released), and
+-- then the highest fence. Reservations (placeholder rows; see dedup.reserve_keys) are ignored, and
+-- a claim that is held in doubt is returned as never expiring (holds.sql).
 CREATE OR REPLACE FUNCTION dedup.choose_rows(p_digests uuid[], p_rows dedup.claims[], p_now bigint)
   RETURNS dedup.found_record[] LANGUAGE plpgsql STABLE AS $$
 BEGIN
-  -- Unlike a left join, a full join is never planned as a nested loop.
+  -- Unlike a left join, a full join is never planned as a nested loop, which would be quadratic.
+  -- The LIMIT drops the rows of other digests, which sort last.
   RETURN ARRAY(
     SELECT DISTINCT ON (wanted.item)
            CASE WHEN hit.is_held THEN dedup.without_expiry(hit.record) ELSE hit.record END
@@ -192,9 +195,10 @@ BEGIN
      LIMIT cardinality(p_digests));
 END $$;
 
--- Returns the result that was stored when the claim with p_fence was completed. Once its retention has
--- ended, only its hash is returned. Fence 0 stands for an archived record, whose fence is unknown. No
--- result outlives its record's window, so any unexpired result of the digest belongs to that record.
+-- Returns the result that was stored when the claim with p_fence was completed. Once its retention
+-- has ended, only its hash is returned. Fence 0 stands for an archived record, whose fence is
+-- unknown. No result outlives its record's window, so any unexpired result of the digest belongs to
+-- that record. keep_until_ms = 0 means that the result has no time limit of its own.
 CREATE OR REPLACE FUNCTION dedup.result_of(p_digest uuid, p_fence bigint, p_now bigint,
     OUT status int, OUT omitted boolean, OUT keep_until_ms bigint, OUT media_type text,
     OUT headers text, OUT body bytea, OUT result_hash uuid)

@@ -24,8 +24,8 @@ CREATE OR REPLACE FUNCTION dedup.public_attempt(attempt jsonb) RETURNS jsonb
   SELECT attempt - '{meta,fingerprint}'::text[]
     || jsonb_build_object('at', to_timestamp((attempt ->> 'at')::bigint / 1000::float8)) $$;
 
--- Returns a stored attempt_json as the response field `previous`, or null if an operator has reset
--- the attempts.
+-- Returns a stored attempt_json as the response field `previous`, or null if its attempt is 0,
+-- which means that an operator has reset the attempts.
 CREATE OR REPLACE FUNCTION dedup.as_previous(replaced jsonb) RETURNS jsonb
   LANGUAGE sql IMMUTABLE AS $$
   SELECT CASE WHEN replaced ->> 'attempt' <> '0' THEN replaced END $$;
@@ -47,7 +47,7 @@ BEGIN
   RETURN dedup.attempt_json(p_record, v_text.owner, v_text.note);
 END $$;
 
--- Returns the `previous` that a running claim was granted with, so that a retry gets it again.
+-- Returns the `previous` from a running claim's first response, so that a retry gets it again.
 CREATE OR REPLACE FUNCTION dedup.previous_of_claim(p_record dedup.fact) RETURNS jsonb
   LANGUAGE sql STABLE AS $$
   SELECT CASE WHEN dedup.is_running(p_record.meta) AND dedup.attempt_of(p_record.meta) > 1

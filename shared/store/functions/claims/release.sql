@@ -11,9 +11,9 @@ CREATE OR REPLACE FUNCTION dedup.is_release(operation text) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT operation IN ('release', 'no_effect', 'not_started') $$;
 
--- Returns the record as if its latest attempt had never been granted. It keeps its fence, so that
--- earlier tokens stay invalid and a repeated release is recognized. p_replaced is the
--- dedup.attempt_json of the previous attempt, and p_rules are the topic's policy bits.
+-- Returns the record as if its latest attempt had never begun. It keeps its fence (fencing token),
+-- so that earlier tokens stay invalid and a repeated release is recognized. p_replaced is the state
+-- that the previous attempt left (previous.sql), and p_rules are the topic's policy bits.
 CREATE OR REPLACE FUNCTION dedup.restored_claim(p_record dedup.fact, p_replaced jsonb, p_rules int)
   RETURNS dedup.fact LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
@@ -22,6 +22,8 @@ BEGIN
     p_record.meta := p_replaced ->> 'meta';
     p_record.ends := p_replaced ->> 'at';
     p_record.fingerprint := p_replaced ->> 'fingerprint';
+    -- The previous lease had expired. Store it as ended, because the released token still has the
+    -- record's fence, and could otherwise finish that attempt.
     IF dedup.is_running(p_record.meta) THEN
       p_record.meta := dedup.lapsed_meta(p_record.meta);
     END IF;

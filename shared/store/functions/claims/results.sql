@@ -2,9 +2,13 @@
 -- It runs when a consumer completes a claim, or an operator resolves one. A result is stored under
 -- the claim's digest (the hash of its key) and fence, in a segment: a partition of dedup.results.
 
--- Inserts a result for each completion that has a hash. The arrays have one element per completion.
--- p_keep_ms is the topic's keep_results_ms: how long to keep a result. 0 keeps only its hash, and
--- -1 or null keeps it until the record is archived, which is stored as keep_until_ms = 0.
+-- Inserts the results of a batch of completions. The arrays have one element per completion:
+--   p_hashes   the result's hash, by which a repeated completion is recognized. Null if there is
+--              no result, and then nothing is inserted
+--   p_omitted  true if the result was too large, so that the caller has left out its body
+--   p_keep_ms  the topic's keep_results_ms: how long to keep the result. 0 keeps only its hash.
+--              -1 or null keeps it until the key is archived, and is stored as keep_until_ms = 0
+--   p_expires  when the key expires, which caps p_keep_ms
 CREATE OR REPLACE FUNCTION dedup.insert_results(p_segment int, p_now bigint, p_digests uuid[],
     p_fences bigint[], p_expires bigint[], p_keep_ms bigint[], p_hashes uuid[], p_statuses int[],
     p_omitted boolean[], p_media_types text[], p_headers text[], p_bodies bytea[])
@@ -27,7 +31,8 @@ BEGIN
      WHERE item.hash IS NOT NULL;
 END $$;
 
--- Says whether a result is kept: `no`, `limited` (for keep_results_ms), or null (with its record).
+-- Says how long a result is kept: `no` if it was not stored, `limited` if the topic's
+-- keep_results_ms applies, and null if it stays until the key is archived.
 -- `claims/complete_call.rs` has the same rule.
 CREATE OR REPLACE FUNCTION dedup.result_kept(is_omitted boolean, is_limited boolean) RETURNS text
   LANGUAGE sql IMMUTABLE AS $$

@@ -8,8 +8,8 @@
 -- binary search, and so that overlapping calls lock in the same order.
 
 -- Deletes the rows. A frozen segment is being archived and cannot change, so a row in
--- dedup.tombstones hides its row instead; its `place` is the segment's id. The tombstone also hides
--- the key in the segment's archive, where expiries are rounded up.
+-- dedup.tombstones hides its row instead; its `place` is the segment's id. Even an expired row
+-- needs one, because the segment's archive rounds expiries up, and would bring the key back.
 CREATE OR REPLACE FUNCTION dedup.delete_rows(p_rows dedup.claims[], p_is_frozen boolean[])
   RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -63,6 +63,7 @@ BEGIN
              ORDER BY 1, 2) sorted
      GROUP BY 1
   LOOP
+    -- OFFSET 0 makes the binary search run once per row, instead of once per column.
     UPDATE dedup.claims claim
        SET (fence, meta, request_hash, fingerprint, expires, ends) = (
              SELECT (changed.record).fence, (changed.record).meta,

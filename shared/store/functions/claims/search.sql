@@ -23,8 +23,9 @@ BEGIN
   RETURN v_context;
 END $$;
 
--- Looks the keys up in these segments and archives. It sets the planner settings of requests,
--- because it shares the cached plans of find_records with them.
+-- Looks the keys up in these segments and archives. It uses the same planner settings as requests,
+-- because a session caches the plans of find_records for both. A sequential scan that was planned
+-- on an empty segment would stay in use as the segment grows.
 CREATE OR REPLACE FUNCTION dedup.search(p_digests uuid[], p_segments int[], p_archives int[],
     p_now bigint) RETURNS dedup.found LANGUAGE plpgsql STABLE SET jit = off
   SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off

@@ -1,12 +1,12 @@
--- Lets a request take over an existing record: a retry renews its own expired lease, or a request
--- that gets `first` (a grant) replaces the record. judge.sql calls these functions once it has the
--- verdicts of a batch.
+-- Lets a request take over an existing record: a retry renews its own expired lease, or a new
+-- request is granted the key: it gets `first`, and its record replaces the old one. judge.sql calls
+-- these functions once it has the verdicts of a batch.
 --
 -- A dedup.found_record is the result of a lookup: the decoded record (`fact`), its row as it was
 -- read (`stored`) and the verdict. p_items are the positions to handle in p_requests and p_records.
 
 -- Renews the expired leases of claims that were retried with the same request id. Each claim keeps
--- its fence and attempt.
+-- its fence (fencing token) and attempt.
 CREATE OR REPLACE FUNCTION dedup.renew_leases(p_requests dedup.request[],
     p_records dedup.found_record[], p_items int[]) RETURNS dedup.decision[] LANGUAGE plpgsql AS $$
 DECLARE
@@ -31,6 +31,7 @@ BEGIN
     v_decisions := v_decisions || (v_item, v_record, NULL)::dedup.decision;
   END LOOP;
   PERFORM dedup.update_rows(v_rows, v_renewed);
+  -- Index the claims with their new leases, for listing (unfinished.sql).
   PERFORM dedup.unpack_texts(array_agg(claim.digest), array_agg(claim.fence))
      FROM unnest(v_rows) claim;
   RETURN v_decisions;
@@ -38,9 +39,10 @@ END $$;
 
 -- Deletes records whose window or lease has expired, or that were released, and their texts: the
 -- group, key, owner and note (texts.sql). Copies each record to dedup.past_grants, because another
--- home may have granted the same key meanwhile, and that conflict must still be detected
--- (fallback/grants.sql). Returns, by request, the next attempt's number and the dedup.attempt_json
--- of the old one. After an expired window, the attempts start again at 1.
+-- region's database may have accepted the same key, as during an outage, and that conflict must
+-- still be detected when it reports the key (fallback/grants.sql). Returns, by request, the next
+-- attempt's number and the dedup.attempt_json of the old one. After an expired window, the attempts
+-- start again at 1.
 CREATE OR REPLACE FUNCTION dedup.retire_records(p_topics dedup.topic_state[],
     p_requests dedup.request[], p_records dedup.found_record[], OUT attempts int[],
     OUT replaced jsonb[], OUT highest_fence bigint) LANGUAGE plpgsql AS $$
@@ -50,6 +52,7 @@ DECLARE
 BEGIN
   PERFORM dedup.delete_rows(array_agg(existing.stored), array_agg(existing.is_frozen))
      FROM unnest(p_records) existing;
+  -- OFFSET 0 makes the planner extract each record once, instead of at every use.
   WITH old AS MATERIALIZED (
     SELECT item.record, item.verdict <> 'expired' AS in_window, p_topics[item.topic].rules,
            claim_text.owner, claim_text.note
@@ -71,7 +74,7 @@ BEGIN
          array_agg((prior.record).digest), array_agg((prior.record).fence)
     INTO attempts, replaced, highest_fence, v_digests, v_fences
     FROM old prior;
-  -- clear_origins removes the note of which other home, if any, had granted each old record.
+  -- clear_origins removes the note of which other database, if any, had accepted each old record.
   PERFORM dedup.clear_origins(v_digests), dedup.delete_texts(v_digests, v_fences);
 END $$;
 
@@ -88,8 +91,8 @@ BEGIN
     FROM unnest(p_items) chosen;
   v_retired := dedup.retire_records(p_topics, p_requests, p_records);
   -- An old record may have ended after p_context was read. Its fence may even have a later epoch,
-  -- the counter in a fence's highest bits (base/home.sql). Read both again, so that the new grant
-  -- has a later time and a higher fence.
+  -- the counter in a fence's highest bits (base/home.sql). Read the time and the epoch again, so
+  -- that the new grant has a later time and a higher fence.
   p_context.now_ms := dedup.now_ms();
   IF dedup.fence_epoch(v_retired.highest_fence) > p_context.epoch THEN
     SELECT h.epoch, dedup.timeline() INTO p_context.epoch, p_context.timeline FROM dedup.home h;

@@ -1,10 +1,10 @@
 -- Stores and reads the texts of records. A text is a record's topic, group, key, owner and note:
--- dedup.claims has only a digest, the hash of the key. Each grant (a request that gets `first`) of
--- a claim writes a text, so that operators can list claims and a later claim can describe the
--- previous attempt.
+-- dedup.claims has only a digest, the hash of the key. Each claim that gets `first` writes a text,
+-- with its fence (fencing token), so that operators can list claims and a later claim can describe
+-- the previous attempt.
 --
--- Most claims complete before anything reads their texts, so a grant packs up to 32 into the arrays
--- of one row of dedup.packed_texts, which never changes. A packed text is current only while a
+-- Most claims complete before anything reads their texts, so a batch packs up to 32 into the arrays
+-- of one row of dedup.packed_texts, which is never updated. A packed text is current only while a
 -- record with its fence exists and is not done. To unpack a text is to give it a row of its own in
 -- dedup.claim_texts, which takes precedence. That happens if the text changes, outlives its claim,
 -- or is still current when sweep_packed_texts_v1 removes its packed row.
@@ -12,8 +12,8 @@
 -- Only a transaction that has locked or written a record may write its row in dedup.claim_texts. It
 -- must then update dedup.unfinished_claims, from which claims are listed (unfinished.sql).
 
--- Returns the text of a grant, if it is packed. Its record may have ended since. `p_fence & -32` is
--- the start of the block of 32 fences in which the packed row's first fence must lie.
+-- Returns a claim's text, if it is packed. Its record may have ended since. The fences of a packed
+-- row lie in one aligned block of 32, and `p_fence & -32` rounds down to the start of that block.
 CREATE OR REPLACE FUNCTION dedup.packed_text(p_digest uuid, p_fence bigint)
   RETURNS SETOF dedup.claim_texts LANGUAGE sql STABLE AS $$
   SELECT p_digest, p_fence, coalesce(pack.topic_ids[pack.slot], pack.topic_id),
@@ -40,6 +40,8 @@ CREATE OR REPLACE FUNCTION dedup.packed_topics(p_pack dedup.packed_texts) RETURN
   LANGUAGE sql IMMUTABLE AS $$ SELECT coalesce(p_pack.topic_ids, ARRAY[p_pack.topic_id]) $$;
 
 -- Returns the texts of a packed row whose records are not done, and that have not been unpacked.
+-- The janitor moves unfinished claims to newer segments (partitions of dedup.claims), hence
+-- `segment_id >=`. The CASE skips the second probe for a claim that is done.
 CREATE OR REPLACE FUNCTION dedup.current_texts(p_pack dedup.packed_texts)
   RETURNS SETOF dedup.claim_texts LANGUAGE sql STABLE AS $$
   SELECT item.digest, item.fence, coalesce(item.topic_id, p_pack.topic_id), item.grp,
@@ -82,9 +84,9 @@ CREATE OR REPLACE FUNCTION dedup.packs_texts(p_topic dedup.topic_state) RETURNS 
   LANGUAGE sql IMMUTABLE AS $$
   SELECT p_topic.keep_key <> 'always' AND NOT dedup.is_machine(p_topic.rules) $$;
 
--- Stores the texts of new grants. p_packs is the result of packs_texts. The last three arrays may
--- be null. The fences of a packed row lie in one aligned block of 32, so that packed_text can find
--- it.
+-- Stores the texts of newly accepted keys. p_packs is the result of packs_texts. The last three
+-- arrays may be null. The fences of a packed row lie in one aligned block of 32, so that
+-- packed_text can find it.
 CREATE OR REPLACE FUNCTION dedup.store_texts(p_packs boolean, p_topics int[], p_segment int,
     p_digests uuid[], p_fences bigint[], p_groups text[], p_keys text[], p_owners text[],
     p_replaced jsonb[]) RETURNS void LANGUAGE plpgsql AS $$
@@ -140,7 +142,7 @@ BEGIN
 END $$;
 
 -- A page of a topic's texts after a digest, in digest order. Packed texts have no index by digest,
--- so the first page unpacks them.
+-- so the first page, whose p_after is the nil UUID, unpacks them.
 CREATE OR REPLACE FUNCTION dedup.texts_of_topic(p_topic int, p_after uuid, p_limit int)
   RETURNS dedup.claim_texts[] LANGUAGE plpgsql AS $$
 BEGIN
@@ -152,7 +154,8 @@ BEGIN
                 ORDER BY claim_text.digest LIMIT p_limit);
 END $$;
 
--- Deletes the text of a record that the caller has deleted. A packed text ends with its record.
+-- Deletes the text of a record that the caller has deleted. A packed text needs no deletion,
+-- because it does not count without its record.
 CREATE OR REPLACE FUNCTION dedup.delete_text(p_digest uuid, p_fence bigint) RETURNS void
   LANGUAGE plpgsql AS $$
 BEGIN
@@ -201,7 +204,8 @@ END $$;
 
 -- Whether to sweep a packed row: never in its first second, and always after 30 s. In between, only
 -- once its first claim has stopped running. Until then the others probably run too, and will
--- complete without being unpacked.
+-- complete without being unpacked. 30 s is the default lease, and abs() covers a clock that was set
+-- back.
 CREATE OR REPLACE FUNCTION dedup.is_sweep_due(p_pack dedup.packed_texts, p_now bigint)
   RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -216,8 +220,8 @@ BEGIN
 END $$;
 
 -- The sweep, which instances and the janitor run: removes one page of the packed rows that are due,
--- and unpacks their current texts. It waits for no record, so a row with a locked claim stays.
--- Returns the next p_after, or null at the end.
+-- and unpacks their current texts. It waits for no record, so a row stays if another transaction
+-- has locked one of its claims. Returns the next p_after, or null at the end.
 CREATE OR REPLACE FUNCTION dedup.sweep_packed_texts_v1(p_after bigint) RETURNS bigint
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms'
   SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
@@ -240,6 +244,7 @@ BEGIN
              LIMIT v_page_texts) pack
      WHERE pack.texts <= v_page_texts);
   IF v_page = '{}' THEN RETURN NULL; END IF;
+  -- is_locked is true if this call got the claim's lock, and null if it skipped the claim.
   SELECT array_agg(claim_text) FILTER (WHERE claim_lock.is_locked),
          array_agg(pack.first_fence) FILTER (WHERE claim_lock.is_locked IS NULL)
     INTO v_texts, v_staying

@@ -7,8 +7,8 @@
 -- row of dedup.packed_texts (texts.sql), and are never indexed.
 
 -- Returns the index row for a text, if its record is unfinished and in the partition p_segment of
--- dedup.claims, or a later one. The second column, list_order, sorts by first_seen and then by the
--- digest.
+-- dedup.claims, or a later one. The second column, list_order, is a sort key packed into a uuid:
+-- the low 6 bytes of first_seen, then the first 10 of the digest.
 CREATE OR REPLACE FUNCTION dedup.as_unfinished(p_text dedup.claim_texts, p_segment int)
   RETURNS SETOF dedup.unfinished_claims LANGUAGE sql STABLE AS $$
   SELECT claim.digest,
@@ -24,7 +24,9 @@ CREATE OR REPLACE FUNCTION dedup.as_unfinished(p_text dedup.claim_texts, p_segme
              AND NOT dedup.is_done(claim.meta)
            LIMIT 1) claim $$;
 
--- Rebuilds the index rows of these digests (hashes of keys) from their records and texts.
+-- Rebuilds the index rows of these digests (hashes of keys) from their records and texts. p_segment
+-- is the oldest partition to search. The settings keep a plan that was made on empty tables from
+-- scanning them later.
 CREATE OR REPLACE FUNCTION dedup.index_claims(p_digests uuid[], p_segment int DEFAULT 0)
   RETURNS void LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_bitmapscan = off SET jit = off AS $$
@@ -57,7 +59,8 @@ DECLARE
   v_page       uuid[];
 BEGIN
   IF v_after IS NULL THEN RETURN true; END IF;
-  -- Calls that began before the new functions were committed do not index their claims.
+  -- Calls that began before the new functions were committed do not index their claims, so wait up
+  -- to 5 s for them before the first page.
   IF v_after = '00000000-0000-0000-0000-000000000000' THEN
     PERFORM dedup.wait_for_readers(dedup.layout_readers(), 5000);
   END IF;

@@ -1,19 +1,19 @@
 -- The rules that give a request its verdict when its key already has a record. judge.sql applies
--- them to requests. Claim lists use them too, as does reconciliation, which merges the keys that
--- another home accepted on this home's behalf. A dedup.fact is a key's stored record in decoded
--- form. base/record.sql decodes `meta` (a record's state bits) and `rules` (a topic's policy bits).
+-- them to requests. Claim lists and fallback/reconcile.sql use them too. A dedup.fact is a key's
+-- stored record in decoded form. base/record.sql decodes `meta` (a record's state bits) and `rules`
+-- (a topic's policy bits).
 
 -- Returns the verdict as one of these numbers, which verdict_name names. `dedup_core::judge` is the
 -- same table in Rust, and a test compares the two.
 --
---    1 first: the window has ended    5 the same grant again             8 in_progress
+--    1 first: the window has ended    5 first again, for a retry          8 in_progress
 --    2 first: released                6 the same, with a renewed lease   9 in_doubt
 --    3 first: the lease has expired   7 duplicate                       10 exhausted
 --    4 mismatch
 --
 -- The record has meta, expires (the end of its window), ends (the end of its lease), rec_request
 -- and rec_fingerprint. The request has claim (false for a check), request (the hash of its id) and
--- fp (its fingerprint, or 0).
+-- fp (its fingerprint, or 0). It is a retry if request equals rec_request.
 --
 -- A fingerprint identifies a message's content, and a different one is a mismatch. But a released
 -- key may be claimed with another fingerprint. A released state machine event may not, because it
@@ -39,8 +39,8 @@ GRANT EXECUTE ON FUNCTION
   dedup.judge_v2(int, bigint, bigint, bigint, int, bigint, boolean, bigint, int, int)
   TO dedup_service;
 
--- The state of a record for a new request without a fingerprint. Claim lists and reconciliation
--- use it, so that they cannot disagree with a verdict.
+-- The state of a record for a new request without a fingerprint. It is derived from judge_v2, so
+-- that a listed state cannot disagree with a verdict.
 CREATE OR REPLACE FUNCTION dedup.record_state(meta int, expires bigint, ends bigint, now bigint,
     rules int) RETURNS text LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT CASE dedup.judge_v2(meta, expires, ends, NULL, 0, now, true, NULL, 0, rules)
@@ -52,8 +52,8 @@ CREATE OR REPLACE FUNCTION dedup.record_state(meta int, expires bigint, ends big
     WHEN 9 THEN 'in_doubt'
     WHEN 10 THEN 'exhausted' END $$;
 
--- Ranks a record by how strongly it restricts a new request. When reconciliation or a restore finds
--- two records of one key, the higher rank wins. A null meta stands for no record.
+-- Ranks a record by how strongly it restricts a new request. When records from another database are
+-- merged or restored, and a key has two, the higher rank wins. A null meta stands for no record.
 CREATE OR REPLACE FUNCTION dedup.strength(meta int, expires bigint, ends bigint, now bigint,
     rules int) RETURNS int LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT CASE WHEN meta IS NULL THEN 0 ELSE
@@ -98,9 +98,13 @@ CREATE OR REPLACE FUNCTION dedup.archived_verdict(p_record dedup.fact, p_request
                AND p_record.fingerprint <> p_request.fingerprint
               THEN 'mismatch' ELSE 'archived' END $$;
 
--- Returns what to write for a request, given its verdict, which is null if the key has no record.
--- `keep` writes nothing. Nor does `absent`: the key has no unexpired record, but the message is too
--- old to be granted after first_until (outside_window).
+-- Returns what to write for a request, given its verdict, which is null if the key has no record:
+--   grant    a new record, with the verdict `first`
+--   replace  the same, after deleting the old record
+--   renew    a new lease for the same claim
+--   keep     nothing
+--   absent   nothing: the key has no unexpired record, but from first_until on, the message is too
+--            old to be `first` (outside_window)
 CREATE OR REPLACE FUNCTION dedup.action_for(verdict text, first_until bigint, now bigint)
   RETURNS text LANGUAGE sql IMMUTABLE AS $$
   SELECT CASE WHEN verdict IN ('released', 'lapsed') THEN 'replace'

@@ -4,10 +4,10 @@
 -- and a dedup.found_record adds its row as it was read.
 --
 -- The key stays in doubt meanwhile, and its record keeps its attempt and times, so verdicts, lists
--- and alerts need no special case. Only the fence changes, which invalidates every earlier token.
--- The verifier's lease is in the record's text: the row of dedup.claim_texts that has its readable
--- group, key, owner and note. It borrows the column `replaced`, which otherwise holds the previous
--- attempt of a running claim:
+-- and alerts need no special case. The record gets a new fence (fencing token), which invalidates
+-- every earlier claim token. The verifier's lease is in the record's text: the row of
+-- dedup.claim_texts that has its readable group, key, owner and note. It borrows the column
+-- `replaced`, which otherwise holds the previous attempt of a running claim:
 --   {"verification": {"fence", "request", "caller", "owner", "is_open", "ends"}}
 
 -- Returns the record's latest verification, or null. p_replaced is from the record's text.
@@ -52,7 +52,8 @@ BEGIN
 END $$;
 
 -- Starts to verify a key that has been in doubt, and unverified, for p_after_ms. p_request is the
--- hash of the request id. The status of the returned row is one of:
+-- hash of the request id, and p_item the request's position in its batch. The status of the
+-- returned row is one of:
 --   verifying    the row has the new fence, and the end of the lease
 --   reverifying  as verifying, but the lease of the previous verification had expired
 --   replayed     this request has already started the verification
@@ -89,9 +90,11 @@ BEGIN
     END IF;
     v_record := dedup.stored_fact(v_found);
     v_record.fence := dedup.fence_base() | nextval('dedup.fence_counter');
+    -- Store an expired lease as ended, so that the new token cannot pass for the claim's owner.
     IF dedup.is_running(v_record.meta) THEN
       v_record.meta := dedup.lapsed_meta(v_record.meta);
     END IF;
+    -- A lease is at most as long as the window.
     v_ends := p_context.now_ms + least(p_lease_ms, v_record.expires - v_record.first_seen);
     v_new_text := (
       p_digest, v_record.fence, v_topic.topic_id, p_group,
@@ -185,6 +188,7 @@ BEGIN
   END IF;
   v_response := dedup.row_of_record(p_item, v_status, v_record, NULL);
   v_response.ends := v_ends;
+  -- A claim that is held in doubt does not expire, whatever its row says (holds.sql).
   IF dedup.is_held(v_record.meta, v_record.expires, v_record.ends, v_record.at_ms,
                    v_topic.rules, v_topic.hold_from_ms) THEN
     v_response.expires := dedup.forever();
