@@ -6,7 +6,7 @@
 -- Returns the verdict as one of these numbers, which verdict_name names. `dedup_core::judge` is the
 -- same table in Rust, and a test compares the two.
 --
---    1 first: the window has ended    5 first again, for a retry          8 in_progress
+--    1 first: the window has ended    5 first again, for a retry         8 in_progress
 --    2 first: released                6 the same, with a renewed lease   9 in_doubt
 --    3 first: the lease has expired   7 duplicate                       10 exhausted
 --    4 mismatch
