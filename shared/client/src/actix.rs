@@ -55,7 +55,8 @@ impl IdempotencyKey {
         Self(Middleware::new(client, rules, Some(Arc::new(caller))))
     }
 
-    /// All clients share one set of keys, and a retry must have the same credential headers as the first request.
+    /// Creates the middleware for an API that does not identify its callers. All clients share one set of keys, and a retry must have the
+    /// same credential headers as the first request.
     #[must_use]
     pub fn without_caller(client: Client, rules: Rules) -> Self {
         Self(Middleware::new(client, rules, None))
@@ -103,13 +104,13 @@ impl IdempotencyKey {
         let limit = self.0.api.rules().request_bytes;
         let payload = request.extract::<web::Payload>().await?;
         let Ok(body) = payload.to_bytes_limited(limit).await else {
-            return Ok(request.into_response(response(Reply::body_too_large(limit))));
+            return Ok(request.into_response(to_response(Reply::body_too_large(limit))));
         };
         let body = body?;
-        let identified = self.0.identify(&request, &head(&request), &body);
+        let identified = self.0.identify(&request, &request_head(&request), &body);
         request.set_payload(Payload::from(body));
         match identified {
-            Err(reply) => Ok(request.into_response(response(reply))),
+            Err(reply) => Ok(request.into_response(to_response(reply))),
             Ok(None) => Ok(service.call(request).await?.map_into_boxed_body()),
             // A separate task keeps running if the client disconnects.
             Ok(Some(keyed)) => {
@@ -119,6 +120,7 @@ impl IdempotencyKey {
     }
 }
 
+/// Claims the request's key, runs the application's handler if the key is granted, and records its response.
 async fn run_once<S, B>(api: Api, keyed: KeyedRequest, service: Rc<S>, request: ServiceRequest) -> Result<ServiceResponse, Error>
 where
     S: Service<ServiceRequest, Response = ServiceResponse<B>, Error = Error>,
@@ -126,55 +128,56 @@ where
 {
     let lease = match api.claim(&keyed).await {
         Begun::First(lease) => lease,
-        Begun::Answer(reply) => return Ok(request.into_response(response(reply))),
+        Begun::Answer(reply) => return Ok(request.into_response(to_response(reply))),
     };
-    let (lease, served) = api.run(lease, &keyed, async { service.call(request).await }).await;
-    match served {
-        Ok(served) => {
-            let (request, served) = served.into_parts();
-            Ok(ServiceResponse::new(request, record(&api, lease, &keyed, served).await))
+    let (lease, app_response) = api.run(lease, &keyed, async { service.call(request).await }).await;
+    match app_response {
+        Ok(app_response) => {
+            let (request, app_response) = app_response.into_parts();
+            Ok(ServiceResponse::new(request, record(&api, lease, &keyed, app_response).await))
         }
         Err(error) => {
             let (first, second) = (error.error_response(), error.error_response());
             // Some errors return their response only once. Wrap only those, so that outer middleware can still downcast the others.
             let is_repeatable = (first.status(), first.body().size()) == (second.status(), second.body().size());
-            let served = record(&api, lease, &keyed, first).await;
-            Err(if is_repeatable { error } else { InternalError::from_response(error, served).into() })
+            let app_response = record(&api, lease, &keyed, first).await;
+            Err(if is_repeatable { error } else { InternalError::from_response(error, app_response).into() })
         }
     }
 }
 
-async fn record(api: &Api, mut lease: Lease, keyed: &KeyedRequest, served: HttpResponse<impl MessageBody>) -> HttpResponse {
-    let (mut head, body) = served.into_parts();
-    let Some(body) = read_response(&mut lease, to_bytes(body)).await else { return response(broken_response()) };
-    let stored = api.rules().stored(head.status().as_u16(), fields(head.headers()), &body);
+/// Buffers the application's response, records it under the request's key, and returns the response to send.
+async fn record(api: &Api, mut lease: Lease, keyed: &KeyedRequest, app_response: HttpResponse<impl MessageBody>) -> HttpResponse {
+    let (mut head, body) = app_response.into_parts();
+    let Some(body) = read_response(&mut lease, to_bytes(body)).await else { return to_response(broken_response()) };
+    let stored = api.rules().stored(head.status().as_u16(), header_pairs(head.headers()), &body);
     if !api.record(lease, keyed, stored).await {
         head.headers_mut().insert(HeaderName::from_static("idempotency-enforced"), HeaderValue::from_static("false"));
     }
     head.set_body(BoxBody::new(body))
 }
 
-fn strip_no_effect_header<B>(mut served: Result<ServiceResponse<B>, Error>) -> Result<ServiceResponse<B>, Error> {
-    match &mut served {
+fn strip_no_effect_header<B>(mut app_response: Result<ServiceResponse<B>, Error>) -> Result<ServiceResponse<B>, Error> {
+    match &mut app_response {
         Ok(response) => _ = response.headers_mut().remove(NoEffect::HEADER),
         Err(error) => error.add_response_mapper(|mut response| {
             response.headers_mut().remove(NoEffect::HEADER);
             response
         }),
     }
-    served
+    app_response
 }
 
-fn head(request: &ServiceRequest) -> RequestHead<'_> {
+fn request_head(request: &ServiceRequest) -> RequestHead<'_> {
     let target = request.uri().path_and_query().map_or("/", PathAndQuery::as_str);
-    RequestHead::new(request.method().as_str(), target, fields(request.headers()))
+    RequestHead::new(request.method().as_str(), target, header_pairs(request.headers()))
 }
 
-fn fields(headers: &HeaderMap) -> impl Iterator<Item = (&str, &[u8])> {
+fn header_pairs(headers: &HeaderMap) -> impl Iterator<Item = (&str, &[u8])> {
     headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()))
 }
 
-fn response(reply: Reply) -> HttpResponse {
+fn to_response(reply: Reply) -> HttpResponse {
     let mut response = HttpResponse::build(StatusCode::from_u16(reply.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR));
     for header in reply.header_bytes() {
         response.append_header(header);
@@ -216,12 +219,12 @@ where
     forward_ready!(service);
 
     fn call(&self, request: ServiceRequest) -> Self::Future {
-        match self.middleware.0.admit_head(&head(&request)) {
+        match self.middleware.0.admit_head(&request_head(&request)) {
             Some(Admission::Pass) => {
                 let passed = self.service.call(request);
                 Box::pin(async { Ok(strip_no_effect_header(passed.await)?.map_into_left_body()) })
             }
-            Some(Admission::Refuse(reply)) => Box::pin(ready(Ok(request.into_response(response(reply)).map_into_right_body()))),
+            Some(Admission::Refuse(reply)) => Box::pin(ready(Ok(request.into_response(to_response(reply)).map_into_right_body()))),
             Some(Admission::Once(_)) | None => {
                 let handled = self.middleware.clone().handle(Rc::clone(&self.service), request);
                 Box::pin(async { Ok(strip_no_effect_header(handled.await)?.map_into_right_body()) })

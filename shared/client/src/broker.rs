@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::{End, Error, EventAnswer, EventVerdict, Problem, Processed, Refusal};
 
-/// The delay before a held message is redelivered, if the service suggests none.
-pub(crate) const HOLD: Duration = Duration::from_secs(1);
+/// The delay before a message is redelivered or a request is retried, if the service suggests none.
+pub(crate) const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// What a consumer should do with a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl<E> From<&Result<Processed<E>, Error>> for Advice {
         match result {
             Ok(Processed::Done(End::Succeeded(_))) => Self::Ack,
             Ok(Processed::Done(End::Failed(_))) => Self::DeadLetter,
-            Ok(Processed::Released(_) | Processed::Lost) => Self::Hold(HOLD),
+            Ok(Processed::Released(_) | Processed::Lost) => Self::Hold(DEFAULT_RETRY_DELAY),
             Ok(Processed::Refused(rejection)) => rejection.advice(),
             Err(error) => error.advice(),
         }
@@ -50,9 +50,10 @@ pub(crate) fn for_event(response: &EventAnswer) -> Advice {
     match response.verdict {
         EventVerdict::Applied | EventVerdict::Duplicate | EventVerdict::Skipped => Advice::Ack,
         EventVerdict::Mismatch | EventVerdict::Stale => Advice::DeadLetter,
-        // A rejected event may have overtaken the one that allows it. After a version conflict, the consumer must reread the entity.
+        // A state machine may reject an event only because it arrived before an earlier one. After a version conflict, the consumer must
+        // reread the state.
         EventVerdict::InProgress | EventVerdict::Rejected | EventVerdict::Conflict | EventVerdict::Other(_) => {
-            Advice::Hold(response.retry_after_ms.map_or(HOLD, Duration::from_millis))
+            Advice::Hold(response.retry_after_ms.map_or(DEFAULT_RETRY_DELAY, Duration::from_millis))
         }
     }
 }
@@ -60,7 +61,7 @@ pub(crate) fn for_event(response: &EventAnswer) -> Advice {
 pub(crate) fn for_error(error: &Error) -> Advice {
     match error {
         Error::Problem(problem) => for_problem(problem),
-        Error::Http(_) | Error::Decode(_) => Advice::Hold(HOLD),
+        Error::Http(_) | Error::Decode(_) => Advice::Hold(DEFAULT_RETRY_DELAY),
         Error::Argument(_) => Advice::Stop,
     }
 }
@@ -68,10 +69,10 @@ pub(crate) fn for_error(error: &Error) -> Advice {
 fn for_problem(problem: &Problem) -> Advice {
     match problem.code.as_str() {
         "already-completed" => Advice::Ack,
-        "lease-lost" => Advice::Hold(HOLD),
+        "lease-lost" => Advice::Hold(DEFAULT_RETRY_DELAY),
         "unknown-region" | "token-unknown" => Advice::DeadLetter,
         "invalid-field" if matches!(problem.pointer.as_deref(), Some("/key" | "/fingerprint" | "/sent_at")) => Advice::DeadLetter,
-        _ if problem.may_retry() => Advice::Hold(problem.retry_after_ms.map_or(HOLD, Duration::from_millis)),
+        _ if problem.may_retry() => Advice::Hold(problem.retry_after_ms.map_or(DEFAULT_RETRY_DELAY, Duration::from_millis)),
         _ => Advice::Stop,
     }
 }

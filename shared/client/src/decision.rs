@@ -69,7 +69,7 @@ pub enum Refusal {
     Duplicate(Box<Answer>),
     /// Another worker holds the claim. Do not acknowledge the message: if that worker crashes, its redelivery retries the work.
     InProgress(Box<Answer>),
-    /// The key is known with a different fingerprint.
+    /// The key is stored with a different fingerprint (the caller's hash of the payload).
     Mismatch(Box<Answer>),
     /// An earlier attempt may or may not have had an effect, and the topic holds the key until it is verified or resolved.
     InDoubt(Box<Answer>),
@@ -117,7 +117,7 @@ impl Refusal {
     #[must_use]
     pub fn retry_after(&self) -> Duration {
         // For a key in doubt, the service returns the time until it may be verified, but an operator can resolve it much sooner.
-        self.answer().retry_after_ms.map_or(broker::HOLD, Duration::from_millis).min(broker::HOLD)
+        self.answer().retry_after_ms.map_or(broker::DEFAULT_RETRY_DELAY, Duration::from_millis).min(broker::DEFAULT_RETRY_DELAY)
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a handler's error says about its effect.
+//! Classifies a handler's error by whether its work may have had an effect, or may still be running, as after a timeout.
 
 use std::any::Any;
 use std::error::Error;
@@ -12,9 +12,9 @@ use tokio::time::error::Elapsed;
 pub enum Failure {
     /// The handler certainly had no effect, so the next delivery runs it again.
     NoEffect,
-    /// It may have had an effect. The key is released, and the topic's `on_failure` decides.
+    /// The handler may have had an effect. The key is released, and the topic's `on_failure` decides.
     Failed,
-    /// Its work may still be running. The lease expires, and the topic's `on_failure` decides.
+    /// The handler's work may still be running. The lease expires, and the topic's `on_failure` decides.
     Unknown,
 }
 

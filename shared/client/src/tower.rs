@@ -62,7 +62,8 @@ impl IdempotencyKeyLayer {
         Self(Middleware::new(client, rules, Some(Arc::new(caller))))
     }
 
-    /// All clients share one set of keys, and a retry must have the same credential headers as the first request.
+    /// Creates the layer for an API that does not identify its callers. All clients share one set of keys, and a retry must have the
+    /// same credential headers as the first request.
     #[must_use]
     pub fn without_caller(client: Client, rules: Rules) -> Self {
         Self(Middleware::new(client, rules, None))
@@ -111,19 +112,21 @@ impl IdempotencyKeyLayer {
         let rules = self.0.api.rules();
         let body = match Limited::new(body, rules.request_bytes).collect().await {
             Ok(body) => body.to_bytes(),
-            Err(error) if error.is::<LengthLimitError>() => return Ok(response(Reply::body_too_large(rules.request_bytes))),
-            Err(_) => return Ok(response(Reply::problem(Reason::BROKEN_BODY, "the request was not processed"))),
+            Err(error) if error.is::<LengthLimitError>() => return Ok(to_response(Reply::body_too_large(rules.request_bytes))),
+            Err(_) => return Ok(to_response(Reply::problem(Reason::BROKEN_BODY, "the request was not processed"))),
         };
-        let identified = self.0.identify(&parts, &head(&parts), &body);
+        let identified = self.0.identify(&parts, &request_head(&parts), &body);
         let request = Request::from_parts(parts, body.into());
         match identified {
-            Err(reply) => Ok(response(reply)),
+            Err(reply) => Ok(to_response(reply)),
             Ok(None) => service.call(request).await,
+            // `shield` spawns a task, which keeps running if the client disconnects.
             Ok(Some(keyed)) => shield(run_once(self.0.api, keyed, service, request)).await,
         }
     }
 }
 
+/// Claims the request's key, runs the application's handler if the key is granted, and records its response.
 async fn run_once<S, In, Out>(api: Api, keyed: KeyedRequest, mut service: S, request: Request<In>) -> Result<Response<Out>, S::Error>
 where
     S: Service<Request<In>, Response = Response<Out>>,
@@ -131,19 +134,19 @@ where
 {
     let lease = match api.claim(&keyed).await {
         Begun::First(lease) => lease,
-        Begun::Answer(reply) => return Ok(response(reply)),
+        Begun::Answer(reply) => return Ok(to_response(reply)),
     };
-    let (mut lease, served) = api.run(lease, &keyed, async { service.call(request).await }).await;
-    let (mut head, body) = match served {
-        Ok(served) => served.into_parts(),
+    let (mut lease, app_response) = api.run(lease, &keyed, async { service.call(request).await }).await;
+    let (mut head, body) = match app_response {
+        Ok(app_response) => app_response.into_parts(),
         Err(error) => {
             api.record_error(lease, &keyed).await;
             return Err(error);
         }
     };
-    let Some(body) = read_response(&mut lease, body.collect()).await else { return Ok(response(broken_response())) };
+    let Some(body) = read_response(&mut lease, body.collect()).await else { return Ok(to_response(broken_response())) };
     let body = body.to_bytes();
-    let stored = api.rules().stored(head.status.as_u16(), fields(&head.headers), &body);
+    let stored = api.rules().stored(head.status.as_u16(), header_pairs(&head.headers), &body);
     if !api.record(lease, &keyed, stored).await {
         head.headers.insert("idempotency-enforced", HeaderValue::from_static("false"));
     }
@@ -155,12 +158,12 @@ fn strip_no_effect_header<B>(mut response: Response<B>) -> Response<B> {
     response
 }
 
-fn head(parts: &Parts) -> RequestHead<'_> {
+fn request_head(parts: &Parts) -> RequestHead<'_> {
     let target = parts.uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    RequestHead::new(parts.method.as_str(), target, fields(&parts.headers))
+    RequestHead::new(parts.method.as_str(), target, header_pairs(&parts.headers))
 }
 
-fn fields(headers: &HeaderMap) -> impl Iterator<Item = (&str, &[u8])> {
+fn header_pairs(headers: &HeaderMap) -> impl Iterator<Item = (&str, &[u8])> {
     headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()))
 }
 
@@ -206,9 +209,9 @@ where
 
     fn call(&mut self, request: Request<In>) -> Self::Future {
         let (parts, body) = request.into_parts();
-        match self.layer.0.admit_head(&head(&parts)) {
+        match self.layer.0.admit_head(&request_head(&parts)) {
             Some(Admission::Pass) => Box::pin(self.service.call(Request::from_parts(parts, body)).map_ok(strip_no_effect_header)),
-            Some(Admission::Refuse(reply)) => Box::pin(async { Ok(response(reply)) }),
+            Some(Admission::Refuse(reply)) => Box::pin(async { Ok(to_response(reply)) }),
             Some(Admission::Once(_)) | None => {
                 // Call the instance that `poll_ready` reported as ready, and keep its clone.
                 let next = self.service.clone();

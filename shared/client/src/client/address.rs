@@ -10,40 +10,46 @@ use crate::{Error, Result};
 
 /// How long an address is tried last after it failed to respond.
 const COOLDOWN: Duration = Duration::from_secs(5);
-/// The connect timeout. A healthy server accepts a connection sooner, and a short timeout makes failover fast.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// A healthy server accepts a connection sooner, and a short timeout makes failover fast.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An instance, or a load balancer in front of several.
 #[derive(Debug)]
 pub struct Address {
     pub base: Url,
     pub http: reqwest::Client,
-    verified: bool,
+    verifies_tls: bool,
     cooldown_until: Mutex<Option<Instant>>,
     for_renewals: OnceLock<Option<Arc<Self>>>,
 }
 
 impl Address {
     pub fn parse(base_url: &str) -> Result<Self> {
-        Self::read(base_url, true)
+        Self::build(base_url, true)
     }
 
     /// Like `parse`, but accepts any TLS certificate.
     pub fn parse_unverified(base_url: &str) -> Result<Self> {
-        Self::read(base_url, false)
+        Self::build(base_url, false)
     }
 
-    fn read(base_url: &str, verified: bool) -> Result<Self> {
+    fn build(base_url: &str, verifies_tls: bool) -> Result<Self> {
         let base = Url::parse(base_url).map_err(|error| Error::Argument(format!("base_url: {error}")))?;
         if !matches!(base.scheme(), "http" | "https") || base.cannot_be_a_base() {
             return Err(Error::Argument("base_url: must start with http:// or https://".to_owned()));
         }
-        Ok(Self { http: http_client(&base, verified)?, base, verified, cooldown_until: Mutex::new(None), for_renewals: OnceLock::new() })
+        Ok(Self {
+            http: http_client(&base, verifies_tls)?,
+            base,
+            verifies_tls,
+            cooldown_until: Mutex::new(None),
+            for_renewals: OnceLock::new(),
+        })
     }
 
     /// Returns the same address with a separate connection pool for the thread that renews leases, or `None` if that cannot be created.
     pub fn for_renewals(&self) -> Option<Arc<Self>> {
-        self.for_renewals.get_or_init(|| Self::read(self.base.as_str(), self.verified).ok().map(Arc::new)).clone()
+        self.for_renewals.get_or_init(|| Self::build(self.base.as_str(), self.verifies_tls).ok().map(Arc::new)).clone()
     }
 
     /// Whether to try this address before later ones. Once an unreachable address's cooldown has ended, this returns true to a single
@@ -67,14 +73,14 @@ impl Address {
     }
 }
 
-fn http_client(base: &Url, verified: bool) -> Result<reqwest::Client> {
+fn http_client(base: &Url, verifies_tls: bool) -> Result<reqwest::Client> {
     // A redirect would turn a POST into a GET; the service sends none.
-    let mut builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).connect_timeout(CONNECT_MAX);
+    let mut builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).connect_timeout(CONNECT_TIMEOUT);
     if base.scheme() == "http" {
         // Plain HTTP must work where the machine has no certificates at all (a slim container).
         builder = builder.tls_certs_only([]);
     }
-    if !verified {
+    if !verifies_tls {
         builder = builder.tls_danger_accept_invalid_certs(true);
     }
     if is_loopback(base) {

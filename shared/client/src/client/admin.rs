@@ -82,7 +82,7 @@ impl Client {
         self.fetch_json(self.call(Method::GET, &["v1", "topics"], Retry::Always)?).await
     }
 
-    /// Returns the health of each home and tier, as raw JSON.
+    /// Returns the health of each home and storage tier (the caches and Postgres), as raw JSON.
     ///
     /// # Errors
     /// See [`Error`].
@@ -103,7 +103,7 @@ impl Client {
     /// # Errors
     /// There was no response, or its body was not JSON.
     pub async fn readyz(&self) -> Result<Readiness> {
-        let (status, body) = self.exchange(&self.call(Method::GET, &["readyz"], Retry::Always)?).await?;
+        let (status, body) = self.send_once(&self.call(Method::GET, &["readyz"], Retry::Always)?).await?;
         let report = serde_json::from_slice(&body).map_err(|error| Error::Decode(format!("{status}: {error}")))?;
         Ok(Readiness { ready: status.is_success(), report })
     }

@@ -1,4 +1,4 @@
-//! The retry loop of a call: failover between addresses, backoff, and tracking of unknown outcomes.
+//! The retry loop of a call. It fails over between addresses, backs off, and remembers whether a failed attempt may have taken effect.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -61,26 +61,26 @@ impl Client {
         let timeout = self.timeout.min(deadline / 2) + call.wait;
         let mut rounds = Rounds::new(self);
         let mut retries_left = self.retries;
-        let mut unknown = None;
+        let mut maybe_applied_error = None;
         loop {
             let address = rounds.next();
             let error =
                 match self.attempt(address, call, timeout.min(expires_at.saturating_duration_since(Instant::now())).max(ATTEMPT_MIN)).await
                 {
-                    Ok(body) => return Ok(if unknown.is_some() { mark_items_unknown(body) } else { body }),
+                    Ok(body) => return Ok(if maybe_applied_error.is_some() { mark_items_unknown(body) } else { body }),
                     Err(error) => error,
                 };
             let pause = rounds.pause(error.retry_after().unwrap_or_default());
             if retries_left == 0 || !may_retry_call(&error, call.retry) || Instant::now() + pause + ATTEMPT_MIN > expires_at {
                 // An earlier attempt may have been applied even if the last one was not, so report the earlier error.
-                return Err(match unknown {
-                    Some(unknown) if is_not_applied(&error) => unknown,
+                return Err(match maybe_applied_error {
+                    Some(earlier) if is_not_applied(&error) => earlier,
                     _ => error,
                 });
             }
             retries_left -= 1;
-            if unknown.is_none() && error.may_be_applied() {
-                unknown = Some(error);
+            if maybe_applied_error.is_none() && error.may_be_applied() {
+                maybe_applied_error = Some(error);
             }
             tokio::time::sleep(pause).await;
         }

@@ -1,5 +1,7 @@
-//! Limits how many completions (calls that record finished work) may be pending, as during an outage. None may be dropped, so a full
-//! backlog stops new claims instead. It also keeps a duplicate from taking over this client's own work after its lease has expired.
+//! Tracks the work whose outcome this client has not yet recorded in the service, and rejects new claims in two cases.
+//!
+//! During an outage, completions (calls that record finished work) pile up. None may be dropped, so a full backlog stops new claims.
+//! The backlog also keeps a duplicate message from taking over this client's own work after its lease has expired.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,7 +18,7 @@ const COMPLETIONS_MAX: usize = 10_000;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Backlog {
     pending: Arc<AtomicUsize>,
-    /// The lease of each key whose handler is running, or whose completion is not recorded yet.
+    /// The current term (start and length) of the lease of each key whose handler is running, or whose completion is not recorded yet.
     own_work: Arc<Mutex<HashMap<WorkId, watch::Receiver<Term>>>>,
 }
 
@@ -42,18 +44,18 @@ impl Drop for OwnWork {
 }
 
 /// One pending completion or release, which the backlog counts until this value is dropped.
-pub(super) struct Unrecorded(Arc<AtomicUsize>);
+pub(super) struct PendingCall(Arc<AtomicUsize>);
 
-impl Drop for Unrecorded {
+impl Drop for PendingCall {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl Backlog {
-    pub fn add(&self) -> Unrecorded {
+    pub fn add(&self) -> PendingCall {
         self.pending.fetch_add(1, Ordering::Relaxed);
-        Unrecorded(Arc::clone(&self.pending))
+        PendingCall(Arc::clone(&self.pending))
     }
 
     pub fn add_work(&self, topic: &str, claim: &ClaimRequest, term: watch::Receiver<Term>) -> OwnWork {
@@ -110,7 +112,7 @@ mod tests {
             let Decision::First(grant) = response.into() else { panic!("not granted") };
             let claim = ClaimRequest { request_id, ..ClaimRequest::new("eu:a") };
             let granted = Decision::First((grant, Term::new(Instant::now(), None)));
-            let Decision::First(lease) = client.lease_from(granted, &claim) else { panic!("not granted") };
+            let Decision::First(lease) = client.wrap_grant_in_lease(granted, &claim) else { panic!("not granted") };
             lease.release_as(ReleaseKind::NoEffect, None).await.expect_err("the service is down");
             assert_eq!(client.backlog.count(), retried);
         }

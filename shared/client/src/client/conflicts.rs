@@ -1,4 +1,5 @@
-//! Calls that list and acknowledge conflicts: keys that two homes granted independently.
+//! Calls that list and acknowledge conflicts. A conflict is a key that got `first` in two regions, so its work may have been done twice.
+//! Only a topic that chooses availability over consistency can have conflicts.
 
 use reqwest::Method;
 

@@ -25,7 +25,7 @@ impl Client {
     /// # Errors
     /// Fails only if the whole call fails. An error for a single item is returned at that item's position in the results.
     pub async fn complete_batch(&self, items: Vec<CompleteRequest>) -> Result<BatchAnswer<Settled>> {
-        self.settle_batch("complete", items).await
+        self.post_claim_batch("complete", items).await
     }
 
     /// Releases a claim after a failure. The topic's `on_failure` decides whether it is retried. The next attempt receives the note,
@@ -62,7 +62,7 @@ impl Client {
     /// Fails only if the whole call fails. An error for a single item is returned at that item's position in the results.
     pub async fn release_batch(&self, items: Vec<ReleaseRequest>) -> Result<BatchAnswer<Settled>> {
         let items = items.into_iter().map(|item| ReleaseRequest { note: item.note.as_deref().and_then(clean_note), ..item }).collect();
-        self.settle_batch("release", items).await
+        self.post_claim_batch("release", items).await
     }
 
     /// Extends a lease so that it expires `lease_ms` milliseconds from now. `None` uses the topic's lease.
@@ -79,10 +79,10 @@ impl Client {
     /// # Errors
     /// Fails only if the whole call fails. An error for a single item is returned at that item's position in the results.
     pub async fn extend_batch(&self, items: Vec<ExtendRequest>) -> Result<BatchAnswer<Settled>> {
-        self.settle_batch("extend", items).await
+        self.post_claim_batch("extend", items).await
     }
 
-    async fn settle_batch<T: Serialize>(&self, action: &str, items: Vec<T>) -> Result<BatchAnswer<Settled>> {
+    async fn post_claim_batch<T: Serialize>(&self, action: &str, items: Vec<T>) -> Result<BatchAnswer<Settled>> {
         let count = items.len();
         let call = self.post(&["v1", "claims", action, "batch"], &Batch::new(items), Retry::Always)?;
         response_check::length(count, self.fetch_json(call).await?)

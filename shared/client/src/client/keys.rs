@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::send::Retry;
 use super::{Client, response_check};
-use crate::wire::request::Identified;
+use crate::wire::request::HasRequestId;
 use crate::{
     Answer, Batch, BatchAnswer, CheckRequest, ClaimRequest, Decision, Forgotten, Grant, Ids, IssueTokens, IssuedTokens, Lookup, NextIds,
     RecordRef, Result,
@@ -17,7 +17,7 @@ impl Client {
     /// # Errors
     /// See [`Error`](crate::Error).
     pub async fn check(&self, topic: &str, request: &CheckRequest) -> Result<Decision> {
-        let call = self.post(&["v1", "topics", topic, "checks"], &request.identified(), Retry::Always)?;
+        let call = self.post(&["v1", "topics", topic, "checks"], &request.with_request_id(), Retry::Always)?;
         Ok(response_check::single::<Answer>(&request.key, self.fetch_json(call).await?)?.into())
     }
 
@@ -26,7 +26,7 @@ impl Client {
     /// # Errors
     /// Fails only if the whole call fails. An error for a single item is returned at that item's position in the results.
     pub async fn check_batch(&self, topic: &str, batch: &Batch<CheckRequest>) -> Result<BatchAnswer> {
-        let call = self.post(&["v1", "topics", topic, "checks", "batch"], &identified(batch), Retry::Always)?;
+        let call = self.post(&["v1", "topics", topic, "checks", "batch"], &with_request_ids(batch), Retry::Always)?;
         let responses = self.fetch_json(call).await?;
         response_check::batch(batch.items.iter().map(|item| item.key.as_str()), responses)
     }
@@ -37,7 +37,7 @@ impl Client {
     /// # Errors
     /// See [`Error`](crate::Error).
     pub async fn claim(&self, topic: &str, request: &ClaimRequest) -> Result<Decision<Grant>> {
-        let call = self.post(&["v1", "topics", topic, "claims"], &request.identified(), Retry::Always)?;
+        let call = self.post(&["v1", "topics", topic, "claims"], &request.with_request_id(), Retry::Always)?;
         Ok(response_check::single::<Answer>(&request.key, self.fetch_json(call.waiting(request.wait_ms)).await?)?.into())
     }
 
@@ -46,13 +46,13 @@ impl Client {
     /// # Errors
     /// Fails only if the whole call fails. An error for a single item is returned at that item's position in the results.
     pub async fn claim_batch(&self, topic: &str, batch: &Batch<ClaimRequest>) -> Result<BatchAnswer> {
-        let call = self.post(&["v1", "topics", topic, "claims", "batch"], &identified(batch), Retry::Always)?;
+        let call = self.post(&["v1", "topics", topic, "claims", "batch"], &with_request_ids(batch), Retry::Always)?;
         let wait_ms = batch.items.iter().filter_map(|item| item.wait_ms).max();
         let responses = self.fetch_json(call.waiting(wait_ms)).await?;
         response_check::batch(batch.items.iter().map(|item| item.key.as_str()), responses)
     }
 
-    /// Issues keys for a topic with `keys: issued`.
+    /// Has the service generate keys for a topic with `keys: issued`, which accepts no others.
     ///
     /// # Errors
     /// Code `keys-not-issued` if the topic accepts any key; see [`Error`](crate::Error).
@@ -88,7 +88,7 @@ impl Client {
         Ok(Lookup { state, ..found })
     }
 
-    /// Deletes a key's record from every tier and region. [`RecordRef::reason`] is required.
+    /// Deletes a key's record from Postgres and the caches of every region. [`RecordRef::reason`] is required.
     ///
     /// # Errors
     /// See [`Error`](crate::Error).
@@ -99,10 +99,10 @@ impl Client {
 }
 
 /// Returns a copy of the batch with a request id on every item, so that the service recognizes each one in a retry.
-fn identified<T: Identified + Serialize>(batch: &Batch<T>) -> Batch<T> {
+fn with_request_ids<T: HasRequestId + Serialize>(batch: &Batch<T>) -> Batch<T> {
     Batch {
         group: batch.group.clone(),
         detail: batch.detail,
-        items: batch.items.iter().map(|item| item.identified().into_owned()).collect(),
+        items: batch.items.iter().map(|item| item.with_request_id().into_owned()).collect(),
     }
 }

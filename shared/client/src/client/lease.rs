@@ -33,9 +33,11 @@ pub struct Lease {
     /// Whether a failed release may be retried in the background. False if the caller set the request id: a claim with the same id may
     /// get this grant again, and the delayed release would revoke it.
     may_release_late: bool,
+    /// When the lease was last granted or extended, and for how long. Each renewal updates it.
     term: watch::Sender<Term>,
     /// Keeps extending the lease after the work ends, because another task may block the runtime before the completion is sent.
     renewal: Option<Renewal>,
+    /// Keeps this client from taking over its own unfinished work on the key; see `backlog.rs`.
     own_work: Option<Box<OwnWork>>,
 }
 
@@ -48,7 +50,7 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn lease(&self, topic: &str, claim: &ClaimRequest) -> Result<Decision<Lease>> {
-        Ok(self.lease_from(self.claim_confirmed(topic, claim).await?, claim))
+        Ok(self.wrap_grant_in_lease(self.claim_confirmed(topic, claim).await?, claim))
     }
 
     /// Releases a claim. With `may_be_late`, a `NoEffect` or `NotStarted` release that meets an outage is retried in the background,
@@ -64,12 +66,12 @@ impl Client {
         shield(async move {
             let released = send_release(&client, &token, kind, note.as_deref()).await;
             if may_be_late && kind != ReleaseKind::Failed && released.as_ref().is_err_and(|error| is_temporary(&client, error)) {
-                let (unrecorded, client) = (client.backlog.add(), client.with_renewal_connections());
+                let (backlog_entry, client) = (client.backlog.add(), client.with_renewal_connections());
                 renewal::RUNTIME.spawn(async move {
                     while send_release(&client, &token, kind, note.as_deref()).await.is_err_and(|error| is_temporary(&client, &error)) {
                         tokio::time::sleep(RETRY_PAUSE).await;
                     }
-                    drop(unrecorded);
+                    drop(backlog_entry);
                 });
             }
             released
@@ -77,14 +79,14 @@ impl Client {
         .await
     }
 
-    pub(super) fn lease_from(&self, decision: Decision<(Grant, Term)>, claim: &ClaimRequest) -> Decision<Lease> {
+    pub(super) fn wrap_grant_in_lease(&self, decision: Decision<(Grant, Term)>, claim: &ClaimRequest) -> Decision<Lease> {
         match decision {
-            Decision::First((grant, term)) => Decision::First(self.lease_of(grant, term, claim)),
+            Decision::First((grant, term)) => Decision::First(self.new_lease(grant, term, claim)),
             Decision::Refused(rejection) => Decision::Refused(rejection),
         }
     }
 
-    pub(super) fn lease_of(&self, grant: Grant, term: Term, claim: &ClaimRequest) -> Lease {
+    pub(super) fn new_lease(&self, grant: Grant, term: Term, claim: &ClaimRequest) -> Lease {
         let (term, may_release_late) = (watch::Sender::new(term), claim.request_id.is_none());
         Lease { client: self.clone(), grant, lease_ms: claim.lease_ms, may_release_late, term, renewal: None, own_work: None }
     }
@@ -137,7 +139,7 @@ impl Lease {
         let background_client = self.client.in_current_trace();
         let client = background_client.with_default_deadline(COMPLETION_WAIT_MAX);
         let mut completion = Completion { client, claim_token: self.grant.claim_token, outcome, result };
-        let (renewal, unrecorded) = (self.renewal, (self.client.backlog.add(), self.own_work));
+        let (renewal, backlog_entries) = (self.renewal, (self.client.backlog.add(), self.own_work));
         shield(async move {
             let (client, began) = (completion.client.clone(), Instant::now());
             // The call itself retries an outage until the deadline.
@@ -147,7 +149,7 @@ impl Lease {
                 renewal::RUNTIME.spawn(async move {
                     completion.client = background_client.with_renewal_connections();
                     _ = completion.send_while(|error| is_temporary(&client, error)).await;
-                    drop(unrecorded);
+                    drop(backlog_entries);
                 });
             }
             drop(renewal);
@@ -226,7 +228,7 @@ async fn send_release(client: &Client, token: &str, kind: ReleaseKind, note: Opt
     }
 }
 
-/// Whether a completion that failed with this error continues in the background.
+/// Whether a call that failed with this error is worth retrying in the background: after an outage, or a 401 that a new token may fix.
 pub(super) fn is_temporary(client: &Client, error: &Error) -> bool {
     client.awaits_new_token(error) || (matches!(error.advice(), Advice::Hold(_)) && error.code() != Some("lease-lost"))
 }

@@ -1,11 +1,12 @@
-//! Calls for state machine definitions, events and entities.
+//! Calls for the state machines that the service runs. A machine defines states and the events that move an entity, such as one order,
+//! between them.
 
 use reqwest::Method;
 use serde_json::json;
 
 use super::send::Retry;
 use super::{Client, response_check};
-use crate::wire::request::Identified;
+use crate::wire::request::HasRequestId;
 use crate::{BatchAnswer, Entity, Event, EventAnswer, EventBatch, Machine, MachineView, Machines, PutTopic, Result, owner};
 
 impl Client {
@@ -14,7 +15,7 @@ impl Client {
     /// # Errors
     /// See [`Error`](crate::Error).
     pub async fn event(&self, machine: &str, event: &Event) -> Result<EventAnswer> {
-        let mut event = event.identified();
+        let mut event = event.with_request_id();
         if event.lease_ms.is_some() && event.owner.is_none() {
             event.to_mut().owner = Some(owner::this_process());
         }
@@ -27,7 +28,7 @@ impl Client {
     /// # Errors
     /// Fails only if the whole call fails. An error for a single item is returned at that item's position in the results.
     pub async fn event_batch(&self, machine: &str, batch: &EventBatch) -> Result<BatchAnswer<EventAnswer>> {
-        let items = batch.items.iter().map(|event| event.identified().into_owned()).collect();
+        let items = batch.items.iter().map(|event| event.with_request_id().into_owned()).collect();
         let batch = EventBatch { items, owner: batch.owner.clone().or_else(|| Some(owner::this_process())), ..*batch };
         let call = self.post(&["v1", "machines", machine, "events", "batch"], &batch, Retry::Always)?;
         let responses = self.fetch_json(call).await?;

@@ -37,7 +37,7 @@ impl Client {
         self.fetch_json(call).await
     }
 
-    /// Resolves an uncompleted key, such as one that is in doubt or exhausted: marks it as done or allows a retry.
+    /// Resolves an uncompleted key, such as one that is in doubt or exhausted (out of attempts): marks it as done or allows a retry.
     ///
     /// # Errors
     /// Code `record-not-found` if there is nothing to resolve; see [`Error`](crate::Error).
@@ -62,7 +62,7 @@ impl Client {
         self.fetch_json(self.post(&["v1", "records", "find"], search, Retry::Always)?).await
     }
 
-    /// Forgets all keys of a topic or of one of its groups, in every home, tier and region.
+    /// Forgets all keys of a topic or of one of its groups, in every home and in the caches of every region.
     ///
     /// # Errors
     /// See [`Error`](crate::Error).
@@ -106,7 +106,7 @@ impl Client {
         self.fetch_json(self.call(Method::GET, &["v1", "audit"], Retry::Always)?.query(&query)).await
     }
 
-    /// Returns the segments and archives of every home, as raw JSON.
+    /// Returns every home's segments (Postgres partitions of recent keys) and archives (compacted older keys), as raw JSON.
     ///
     /// # Errors
     /// See [`Error`](crate::Error).

@@ -31,16 +31,18 @@ impl Keyed for Entity {
     }
 }
 
-fn key(requested: &str, returned: Option<&str>) -> Result<()> {
+fn ensure_same_key(requested: &str, returned: Option<&str>) -> Result<()> {
     // A topic with a default region adds its prefix.
     let matches = |returned: &str| returned == requested || returned.split_once(':').is_some_and(|(_, rest)| rest == requested);
     if returned.is_none_or(matches) { Ok(()) } else { Err(Error::Decode("the response is for another key".to_owned())) }
 }
 
+/// Returns the response, unless it names another key than the requested one.
 pub fn single<T: Keyed>(requested: &str, response: T) -> Result<T> {
-    key(requested, response.key()).map(|()| response)
+    ensure_same_key(requested, response.key()).map(|()| response)
 }
 
+/// Returns the batch if it has one result for each requested item.
 pub fn length<T>(requested: usize, batch: BatchAnswer<T>) -> Result<BatchAnswer<T>> {
     match batch.results.len() {
         returned if returned == requested => Ok(batch),
@@ -48,10 +50,11 @@ pub fn length<T>(requested: usize, batch: BatchAnswer<T>) -> Result<BatchAnswer<
     }
 }
 
+/// Returns the batch if its results match the requested keys, in number and order.
 pub fn batch<'a, T: Keyed>(requested: impl ExactSizeIterator<Item = &'a str>, batch: BatchAnswer<T>) -> Result<BatchAnswer<T>> {
     let batch = length(requested.len(), batch)?;
     for (requested, item) in requested.zip(&batch.results) {
-        key(requested, item.as_result().ok().and_then(T::key))?;
+        ensure_same_key(requested, item.as_result().ok().and_then(T::key))?;
     }
     Ok(batch)
 }

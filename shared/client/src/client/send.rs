@@ -52,7 +52,7 @@ impl Call {
         Self { wait: Duration::from_millis(ms.unwrap_or(0)), ..self }
     }
 
-    fn at(&self, base: &Url) -> Url {
+    fn url_at(&self, base: &Url) -> Url {
         let mut url = base.clone();
         url.set_path(&format!("{}{}", base.path().trim_end_matches('/'), self.target.path()));
         url.set_query(self.target.query());
@@ -97,13 +97,14 @@ impl Client {
     }
 
     /// Sends the call once to the first address, and returns the response whatever its status.
-    pub(super) async fn exchange(&self, call: &Call) -> Result<(StatusCode, Bytes)> {
-        let (status, body, _) = self.exchange_at(&self.addresses[0], call, self.timeout).await?;
+    pub(super) async fn send_once(&self, call: &Call) -> Result<(StatusCode, Bytes)> {
+        let (status, body, _) = self.send_with_token_refresh(&self.addresses[0], call, self.timeout).await?;
         Ok((status, body))
     }
 
+    /// Makes one attempt at `address`, records whether it responded, and turns an error status into an error.
     pub(super) async fn attempt(&self, address: &Address, call: &Call, timeout: Duration) -> Result<Bytes> {
-        let result = self.exchange_at(address, call, timeout).await;
+        let result = self.send_with_token_refresh(address, call, timeout).await;
         address.record_reachability(result.is_ok());
         let (status, body, retry_after_ms) = result?;
         if !status.is_success() {
@@ -113,18 +114,19 @@ impl Client {
         Ok(body)
     }
 
-    async fn exchange_at(&self, address: &Address, call: &Call, timeout: Duration) -> Result<(StatusCode, Bytes, Option<u64>)> {
-        let Some(token) = &self.token else { return self.exchange_as(None, address, call, timeout).await };
+    async fn send_with_token_refresh(&self, address: &Address, call: &Call, timeout: Duration) -> Result<(StatusCode, Bytes, Option<u64>)> {
+        let Some(token) = &self.token else { return self.send_http(None, address, call, timeout).await };
         let authorization = token.header();
-        let response = self.exchange_as(Some(&authorization), address, call, timeout).await?;
+        let response = self.send_http(Some(&authorization), address, call, timeout).await?;
         // A rejected request has no effect, so any call can be repeated with a newer token.
         match (response.0 == StatusCode::UNAUTHORIZED).then(|| token.replace(&authorization)).flatten() {
-            Some(newer) => self.exchange_as(Some(&newer), address, call, timeout).await,
+            Some(newer) => self.send_http(Some(&newer), address, call, timeout).await,
             None => Ok(response),
         }
     }
 
-    async fn exchange_as(
+    /// Sends one HTTP request. Returns the status, the body, and `Retry-After` in milliseconds.
+    async fn send_http(
         &self,
         authorization: Option<&HeaderValue>,
         address: &Address,
@@ -133,7 +135,7 @@ impl Client {
     ) -> Result<(StatusCode, Bytes, Option<u64>)> {
         // The service's deadline is shorter than the timeout, so that it can still report whether the call was applied.
         let deadline_ms = (timeout.as_millis() * 9 / 10).max(1);
-        let mut request = address.http.request(call.method.clone(), call.at(&address.base)).timeout(timeout);
+        let mut request = address.http.request(call.method.clone(), call.url_at(&address.base)).timeout(timeout);
         request = request.header("dedup-deadline-ms", deadline_ms.to_string());
         if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization);
@@ -159,7 +161,7 @@ impl Client {
     }
 }
 
-/// Parses the problem in a response body. For a proxy's own error page, builds one from the status.
+/// Parses the problem details (RFC 9457) in a response body. For a proxy's own error page, builds them from the status.
 fn problem(status: StatusCode, body: &[u8], retry_after_ms: Option<u64>) -> Problem {
     let mut problem = serde_json::from_slice::<Problem>(body).unwrap_or_default();
     problem.status = status.as_u16();

@@ -12,12 +12,13 @@ use crate::{Error, Result};
 /// A replaceable token is read again after this time, so that it is usually renewed before it expires.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
-type Read = dyn Fn() -> Result<String> + Send + Sync;
+type TokenReader = dyn Fn() -> Result<String> + Send + Sync;
 
 /// Provides the value of the `Authorization` header.
 pub struct Token {
     /// `None` for a fixed token.
-    read: Option<Box<Read>>,
+    read: Option<Box<TokenReader>>,
+    /// The header value, and when it was last read.
     current: Mutex<(HeaderValue, Instant)>,
 }
 

@@ -1,5 +1,5 @@
 //! Claims a key for a handler, and undoes the claim (releases it as not started) if the handler will never run: the response was lost,
-//! the call was cancelled, or the lease could not be confirmed.
+//! the call was cancelled, or the grant arrived so late that its lease needed an extension, which failed.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use super::Client;
 use super::lease::{RELEASE_MAX, is_temporary};
 use super::renewal::{RUNTIME, Term};
-use crate::wire::request::Identified;
+use crate::wire::request::HasRequestId;
 use crate::{ClaimRequest, Decision, Error, Grant, ReleaseKind, Result};
 
 /// Limits the claims that are undone at a time. Any further claims are left to expire.
@@ -16,12 +16,13 @@ static UNDO_SLOTS: Semaphore = Semaphore::const_new(2_000);
 const UNDO_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 impl Client {
-    /// Claims a key, and returns a grant only while its lease is certainly running. If the call fails or is dropped, the claim is undone.
+    /// Claims a key, and returns a grant only while its lease is certainly running, with the lease's term (its start and length).
+    /// If the call fails or is dropped, the claim is undone.
     pub(super) async fn claim_confirmed(&self, topic: &str, claim: &ClaimRequest) -> Result<Decision<(Grant, Term)>> {
         self.backlog.admit_claim(topic, claim)?;
         // A claim with the caller's own request id is never undone, because another call may run a handler under the same grant.
         let has_new_id = claim.request_id.is_none();
-        let claim = claim.identified();
+        let claim = claim.with_request_id();
         let mut guard = UndoGuard { client: self, topic, claim: &claim, is_armed: has_new_id };
         let requested_at = Instant::now();
         let result = match self.claim(topic, &claim).await {

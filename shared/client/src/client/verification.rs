@@ -1,4 +1,5 @@
-//! Lets the program verify whether the work of a key in doubt happened.
+//! `process_once_verified`, which lets the program find out whether the work of a key in doubt happened, for example by querying a payment
+//! provider. A key is in doubt if an attempt may or may not have had an effect, and its topic has `on_failure: hold`.
 
 use std::any::type_name;
 use std::fmt::Display;
@@ -60,15 +61,16 @@ impl Client {
             Decision::Refused(Refusal::InDoubt(response)) => response,
             Decision::Refused(rejection) => return Ok(Processed::Refused(rejection)),
         };
+        // An `in_doubt` response has a claim token only if the service lets this caller verify the key.
         let Some(claim_token) = response.claim_token.take() else { return Ok(Processed::Refused(Refusal::InDoubt(response))) };
         let mut grant = Grant { claim_token, answer: response };
         let term = self.confirmed_term(&grant, requested_at, claim.lease_ms).await?;
-        let mut lease = self.lease_of(grant.clone(), term, &claim);
+        let mut lease = self.new_lease(grant.clone(), term, &claim);
         match lease.keep(async { verify().await }).await {
             None => Ok(Processed::Lost),
             Some(Ok(Verified::Happened(result))) => self.record_outcome(lease, topic, &claim, End::Succeeded(result)).await,
             Some(Ok(Verified::NotHappened)) => match self.start_attempt(&mut grant, claim.lease_ms).await {
-                Ok(term) => self.run_handler(self.lease_of(grant, term, &claim), topic, &claim, classify, work).await,
+                Ok(term) => self.run_handler(self.new_lease(grant, term, &claim), topic, &claim, classify, work).await,
                 Err(error) if error.code() == Some("lease-lost") => Ok(Processed::Lost),
                 Err(error) => {
                     _ = lease.release_as(ReleaseKind::NotStarted, None).await;
@@ -84,7 +86,8 @@ impl Client {
         }
     }
 
-    /// Turns a verification into the next attempt. This fails if an operator has resolved the key, or if it has no attempts left.
+    /// Reports that the work did not happen, which turns the verification's lease into the lease of the next attempt.
+    /// This fails if an operator has resolved the key, or if it has no attempts left.
     async fn start_attempt(&self, grant: &mut Grant, lease_ms: Option<u64>) -> Result<Term> {
         let request = json!({"claim_token": grant.claim_token, "lease_ms": lease_ms, "not_happened": true});
         let sent_at = Instant::now();

@@ -8,13 +8,13 @@ use super::Client;
 use crate::{Advice, ClaimRequest, Decision, Lease, Refusal, Result};
 
 /// These deadlines leave time to send the 503 within five seconds and one second respectively.
-const FIRST_DEADLINE: Duration = Duration::from_millis(4_500);
+const NORMAL_DEADLINE: Duration = Duration::from_millis(4_500);
 const KNOWN_OUTAGE_DEADLINE: Duration = Duration::from_millis(800);
 
 impl Client {
     /// Returns a client with a short deadline, unless the program has set one.
     pub(crate) fn for_web_request(&self) -> Self {
-        let limit = if self.is_unavailable.load(Ordering::Relaxed) { KNOWN_OUTAGE_DEADLINE } else { FIRST_DEADLINE };
+        let limit = if self.is_unavailable.load(Ordering::Relaxed) { KNOWN_OUTAGE_DEADLINE } else { NORMAL_DEADLINE };
         self.with_default_deadline(limit)
     }
 
@@ -34,6 +34,6 @@ impl Client {
         if claim.wait_ms.is_some() && matches!(decision, Ok(Decision::Refused(Refusal::InProgress(_)))) {
             decision = self.for_web_request().claim_confirmed(topic, claim).await;
         }
-        self.note_outage(decision).map(|decision| self.lease_from(decision, claim))
+        self.note_outage(decision).map(|decision| self.wrap_grant_in_lease(decision, claim))
     }
 }

@@ -26,7 +26,7 @@ pub struct Api {
 pub enum Begun {
     /// The key was granted. Pass this lease to [`Api::run`], and then to [`Api::record`].
     First(Lease),
-    /// Send this replay or error response without running the handler.
+    /// Send this stored response or error response without running the handler.
     Answer(Reply),
 }
 
@@ -51,6 +51,7 @@ impl Api {
 
     /// Claims a request. After [`Begun::First`], run the handler and call [`Api::record`].
     pub async fn claim(&self, request: &KeyedRequest) -> Begun {
+        // An earlier release of this library may have stored the request under a key of another format.
         match self.client.note_outage(request.earlier_reply(&self.client.for_web_request(), &self.rules.topic).await) {
             Ok(None) => {}
             Ok(Some(reply)) => return Begun::Answer(reply),
@@ -58,6 +59,7 @@ impl Api {
         }
         let trace = request.traceparent.as_deref();
         let mut decision = self.lease(request.claim(), trace).await;
+        // Release 0.1.0-beta computed the fingerprint (the request's hash) differently, so retry a mismatch with that fingerprint.
         if matches!(decision, Ok(Decision::Refused(Refusal::Mismatch(_))))
             && let Some(legacy) = request.legacy_claim()
         {

@@ -35,7 +35,7 @@ const CREDENTIAL_WORDS: &[&str] = &[
 const EXCLUDED_WORDS: &[&str] = &["csrf", "idempotency", "nonce", "sec-fetch", "signature", "timestamp", "user-agent", "xsrf"];
 
 /// Returns the line that the fingerprint hashes after method and target: `Authorization`, then the other credentials sorted by name.
-pub fn line(head: &RequestHead<'_>) -> Vec<u8> {
+pub fn fingerprint_line(head: &RequestHead<'_>) -> Vec<u8> {
     let headers = head.headers.iter().map(|(name, value)| (name.to_ascii_lowercase(), *value));
     let mut credentials: Vec<_> = headers.filter(|(name, _)| is_credential(name)).collect();
     credentials.sort_by(|a, b| a.0.cmp(&b.0));

@@ -1,23 +1,26 @@
 //! Finds the record that an earlier version of this software stored for a request, where the format of stored keys has changed since.
 //!
-//! The old key can also belong to another request, so it is looked up and never claimed.
+//! The old key can also belong to another request, so it is looked up and never claimed. A fingerprint, the hash of a request that is
+//! stored with its response, tells requests apart. `docs/internals/http-storage.md` has the formats.
 
 use serde::Deserialize;
 
 use super::stored_headers::{FINGERPRINT, SCOPED, WEBHOOK_PREFIX};
 use super::{Reason, Reply};
-use crate::broker::HOLD;
+use crate::broker::DEFAULT_RETRY_DELAY;
 use crate::{Client, Error, Outcome, RecordRef, Result, StoredResult};
 
 /// The key that an earlier release gave a request.
 #[derive(Clone, Debug)]
 pub enum EarlierKey {
-    /// Release 0.1.0 stored a key unchanged even if it began like a caller's digest. Such a key is now escaped; see `key.rs`.
+    /// Release 0.1.0 stored a key unchanged even if it began like the digest that prefixes the keys of a named caller (sender).
+    /// Such a key is now escaped; see `key.rs`.
     Unescaped { key: String, has_credentials: bool },
-    /// Up to release 0.4.0, a webhook's key had no query.
+    /// Up to release 0.4.0, a webhook's key did not depend on the URL's query.
     WithoutQuery { key: String },
 }
 
+/// The `home` field of a lookup response: the key's state in its home region's Postgres.
 #[derive(Deserialize)]
 struct HomeState {
     state: String,
@@ -46,8 +49,8 @@ impl EarlierKey {
         Ok(match state.as_str() {
             // Only an unexpired lease (`ends_at`) blocks the request, because no retry claims the old key to take an expired one over.
             // Both times are in UTC with milliseconds, so they compare as text.
-            "in_progress" if record.ends_at > now => Some(Reply::in_progress(HOLD)),
-            "in_doubt" => Some(Reply::in_doubt(HOLD)),
+            "in_progress" if record.ends_at > now => Some(Reply::in_progress(DEFAULT_RETRY_DELAY)),
+            "in_doubt" => Some(Reply::in_doubt(DEFAULT_RETRY_DELAY)),
             "done" => self.reply_to_done(&record, fingerprint),
             _ => None,
         })
@@ -59,19 +62,20 @@ impl EarlierKey {
             // A record in the current format belongs to a delivery that had no query.
             Self::WithoutQuery { .. } if header(FINGERPRINT).is_some_and(|stored| stored.starts_with(WEBHOOK_PREFIX)) => None,
             Self::WithoutQuery { .. } => Some(Reply::duplicate_delivery()),
+            // Release 0.1.0 never set this marker, so the record belongs to another request.
             Self::Unescaped { .. } if header(SCOPED).is_some() => None,
             Self::Unescaped { has_credentials, .. } => Some(match header(FINGERPRINT) {
                 Some(stored) if stored != fingerprint => Reply::key_reused(),
                 // Only requests without a named caller hash their credentials, so a match proves that the same client sent both.
                 Some(_) if *has_credentials => {
-                    result.as_ref().and_then(|result| Reply::replayed(result, outcome.as_ref())).unwrap_or_else(not_kept)
+                    result.as_ref().and_then(|result| Reply::replayed(result, outcome.as_ref())).unwrap_or_else(response_withheld)
                 }
-                _ => not_kept(),
+                _ => response_withheld(),
             }),
         }
     }
 }
 
-fn not_kept() -> Reply {
+fn response_withheld() -> Reply {
     Reply::problem(Reason::ANSWER_NOT_KEPT, "a request with this key has already run, but its response may belong to another client")
 }

@@ -1,4 +1,4 @@
-//! Reads one field of a request as a key. Each function returns `None` if the field is absent, and an error text if it is invalid.
+//! Reads an idempotency key or a webhook's delivery id from a request's header, JSON field or form field.
 
 use std::collections::HashMap;
 
@@ -8,13 +8,14 @@ use serde_json::value::RawValue;
 
 use super::{RequestHead, key};
 
-pub type Found = Option<Result<String, &'static str>>;
+/// `None` if the field is absent, and an error text if it is invalid.
+pub type FieldValue = Option<Result<String, &'static str>>;
 
-pub fn header(head: &RequestHead<'_>, name: &str) -> Found {
-    only(head.values(name).map(|value| key::read(value).ok_or("must be non-blank text or a quoted string (RFC 8941)")))
+pub fn header(head: &RequestHead<'_>, name: &str) -> FieldValue {
+    at_most_one(head.header_values(name).map(|value| key::read(value).ok_or("must be non-blank text or a quoted string (RFC 8941)")))
 }
 
-pub fn json(body: &[u8], pointer: &str) -> Found {
+pub fn json(body: &[u8], pointer: &str) -> FieldValue {
     let json = json_text(body, pointer)?;
     // An integer keeps its digits: parsing would round large ids to the same number.
     let is_integer = json.trim_start_matches('-').bytes().all(|byte| byte.is_ascii_digit());
@@ -22,8 +23,8 @@ pub fn json(body: &[u8], pointer: &str) -> Found {
     Some(key.filter(|key| !key.trim().is_empty()).ok_or("must be a non-blank string or an integer"))
 }
 
-pub fn form(head: &RequestHead<'_>, body: &[u8], name: &str) -> Found {
-    let media_type = head.texts("content-type").next()?.split(';').next()?.trim();
+pub fn form(head: &RequestHead<'_>, body: &[u8], name: &str) -> FieldValue {
+    let media_type = head.header_texts("content-type").next()?.split(';').next()?.trim();
     if !media_type.eq_ignore_ascii_case("application/x-www-form-urlencoded") {
         return None;
     }
@@ -31,10 +32,10 @@ pub fn form(head: &RequestHead<'_>, body: &[u8], name: &str) -> Found {
         let mut parts = pair.splitn(2, |byte| *byte == b'=');
         (form_decode(parts.next()?)? == name).then(|| form_decode(parts.next().unwrap_or_default()))
     });
-    only(values.map(|value| value.filter(|value| !value.trim().is_empty()).ok_or("must be non-blank UTF-8 text")))
+    at_most_one(values.map(|value| value.filter(|value| !value.trim().is_empty()).ok_or("must be non-blank UTF-8 text")))
 }
 
-fn only(mut values: impl Iterator<Item = Result<String, &'static str>>) -> Found {
+fn at_most_one(mut values: impl Iterator<Item = Result<String, &'static str>>) -> FieldValue {
     let first = values.next()?;
     Some(if values.next().is_some() { Err("must appear only once") } else { first })
 }

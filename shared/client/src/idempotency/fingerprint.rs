@@ -18,8 +18,8 @@ impl Fingerprint {
         Self::authorized(method, target, b"")
     }
 
-    /// Like [`Fingerprint::new`], but includes the value of `Authorization`. Use it for requests without a caller
-    /// ([`Rules::claim`](super::Rules::claim)), so that one client does not receive another's response.
+    /// Like [`Fingerprint::new`], but includes the value of `Authorization`. Use it for requests whose sender is not named
+    /// (no `caller` in [`Rules::claim`](super::Rules::claim)), so that one client does not receive another's response.
     #[must_use]
     pub fn authorized(method: &str, target: &str, authorization: &[u8]) -> Self {
         let mut digest = Sha256::new();

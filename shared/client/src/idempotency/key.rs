@@ -1,5 +1,6 @@
 //! Parses the `Idempotency-Key` header and builds the stored key: `[<region>:][<caller digest>/][<endpoint digest>/]<key>`.
-//! The caller is the request's sender, as the application names it. A key that has neither digest but begins like one is escaped.
+//! The caller is the request's sender, as the application names it. A key that has neither digest but begins like one is escaped: it gets
+//! a digest of zeros, so that it cannot reach another caller's record.
 
 use super::fingerprint::sha256_hex;
 use super::head::without_empty_query;
@@ -76,6 +77,7 @@ fn digest_prefix(scope: &str) -> String {
     format!("{}/", &sha256_hex(scope)[..CALLER_DIGITS])
 }
 
+/// A caller named like an endpoint (`POST /hook`) is hashed with a newline appended, so that the two digests differ.
 fn caller_prefix(caller: &str) -> String {
     let resembles_endpoint = ["GET /", "POST /", "PUT /", "PATCH /", "DELETE /"].iter().any(|start| caller.starts_with(start));
     if resembles_endpoint { digest_prefix(&format!("{caller}\n")) } else { digest_prefix(caller) }

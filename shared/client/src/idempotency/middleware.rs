@@ -1,4 +1,4 @@
-//! The steps that the actix-web and tower middlewares share.
+//! The configuration and steps that the `Idempotency-Key` middlewares for actix-web and tower share.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -9,11 +9,13 @@ use super::paths::WebhookPaths;
 use super::{Admission, AnonymousPaths, Api, KeySource, KeyedRequest, Reason, Reply, RequestHead, Rules};
 use crate::{Client, Error, Lease};
 
+/// The application's function that names a request's caller (its sender), so that each caller has its own keys.
 type Caller<R> = dyn Fn(&R) -> Option<String> + Send + Sync;
 
 /// The configuration of a middleware whose framework has the request type `R`.
 pub struct Middleware<R> {
     pub api: Api,
+    /// The paths, such as `/signup`, on which a request need not identify its caller.
     pub anonymous_paths: Arc<AnonymousPaths>,
     source: KeySource,
     /// The paths of a webhook. `None` for an `Idempotency-Key` API, where the middleware covers all paths.
@@ -51,6 +53,7 @@ impl<R> Middleware<R> {
         Ok(())
     }
 
+    /// Decides from the method, path and headers whether to deduplicate the request. Returns `None` if its key is in the body.
     pub fn admit_head(&self, head: &RequestHead<'_>) -> Option<Admission> {
         if self.webhook_paths.as_ref().is_some_and(|paths| !paths.contains(head.path())) {
             return Some(Admission::Pass);
@@ -74,13 +77,13 @@ impl<R> Middleware<R> {
     }
 }
 
-/// Keeps the lease while the response body is read. Returns `None` if it breaks off.
+/// Renews the lease while the application's response body is read. Returns `None` if reading it fails or panics.
 pub async fn read_response<T, E>(lease: &mut Lease, body: impl Future<Output = Result<T, E>>) -> Option<T> {
     // The handler has already returned, so a panic here must not release the key.
     lease.keep_until_done(async { AssertUnwindSafe(body).catch_unwind().await.ok()?.ok() }).await
 }
 
-/// The reply when the application's response body fails after its head.
+/// Returns the 500 to send if the application's response body cannot be read.
 pub fn broken_response() -> Reply {
     Reply::problem(Reason::INTERNAL, "the application's response was cut short; the outcome of the request is unknown")
 }

@@ -2,9 +2,10 @@
 
 use crate::{Error, Result};
 
-/// Paths, such as `/signup`, whose requests share their keys and are told apart by their credential headers.
+/// Paths, such as `/signup`, on which all clients share one set of keys, and a retry must have the first request's credential headers.
 ///
-/// A caller is ignored there, because a retry may carry the login that the first request created, and must not run again.
+/// The caller is ignored on these paths. A retry may carry the login that the first request created, and would otherwise get another key
+/// and run again.
 #[derive(Clone, Debug, Default)]
 pub struct AnonymousPaths(Vec<String>);
 

@@ -1,4 +1,4 @@
-//! The error codes that the proxy and the middlewares share.
+//! The error codes that `dedup proxy` and the `Idempotency-Key` middlewares return to an application's HTTP clients.
 
 /// The reason why a request gets an error response (RFC 9457) instead of the application's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -1,11 +1,12 @@
-//! The replays and error responses that are sent instead of running the handler.
+//! The HTTP responses that the `Idempotency-Key` middleware sends instead of running the handler: an error, or a replay, which is the
+//! stored response of the first request with the key.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::{NoEffect, Reason, stored_headers};
-use crate::broker::HOLD;
+use crate::broker::DEFAULT_RETRY_DELAY;
 use crate::{Advice, Answer, Error, Outcome, Refusal, StoredResult, Tier};
 
 /// A framework-independent HTTP response. It has no `Content-Length` header; derive that from the body.
@@ -28,7 +29,7 @@ impl Reply {
         match rejection {
             Refusal::Duplicate(response) => {
                 let stored = response.result.as_ref().and_then(|result| Self::replayed(result, response.outcome.as_ref()));
-                stored.unwrap_or_else(|| Self::not_kept(response))
+                stored.unwrap_or_else(|| Self::response_not_stored(response))
             }
             Refusal::Mismatch(_) => Self::key_reused(),
             Refusal::Exhausted(_) | Refusal::OutsideWindow(_) => {
@@ -48,7 +49,7 @@ impl Reply {
                 Self::problem(Reason::KEY_INVALID, detail.unwrap_or("the idempotency service rejected the key"))
             }
             Advice::Hold(after) => Self::away(after),
-            Advice::Ack | Advice::Stop => Self::away(HOLD),
+            Advice::Ack | Advice::Stop => Self::away(DEFAULT_RETRY_DELAY),
         }
     }
 
@@ -61,7 +62,7 @@ impl Reply {
     /// Returns a 409 response for a handler that was stopped because its lease was lost. Another attempt may be in progress.
     #[must_use]
     pub fn lost() -> Self {
-        Self::problem(Reason::IN_PROGRESS, "this attempt was stopped; another attempt may be in progress").after(HOLD)
+        Self::problem(Reason::IN_PROGRESS, "this attempt was stopped; another attempt may be in progress").after(DEFAULT_RETRY_DELAY)
     }
 
     /// Returns a 413 response for a body larger than `max` bytes, normally [`Rules::request_bytes`](super::Rules::request_bytes).
@@ -86,12 +87,12 @@ impl Reply {
         self
     }
 
-    /// Returns the headers to send, with the bytes of the first response.
+    /// Returns the headers to send, with their values decoded to the bytes that the first response had.
     pub fn header_bytes(&self) -> impl Iterator<Item = (&str, Vec<u8>)> {
         self.headers.iter().filter_map(|(name, value)| stored_headers::decode(name, value))
     }
 
-    /// Gives a problem the title for a webhook's sender. Leaves a replay unchanged.
+    /// Makes an error's title name the delivery id instead of `Idempotency-Key`, for a webhook's sender. Leaves a replay unchanged.
     pub(super) fn for_webhook(mut self) -> Self {
         if let Some(reason) = self.reason
             && let Ok(Value::Object(mut problem)) = serde_json::from_slice(&self.body)
@@ -110,7 +111,7 @@ impl Reply {
         Self::problem(Reason::IN_DOUBT, "the outcome of the first request is unknown; an operator must resolve the key").after(retry_after)
     }
 
-    fn not_kept(response: &Answer) -> Self {
+    fn response_not_stored(response: &Answer) -> Self {
         let cause = if response.result_omitted || response.tier == Some(Tier::Cold) {
             "the first response has expired, or was too large for the service to store"
         } else {
@@ -134,7 +135,7 @@ impl Reply {
         let status = result.status.unwrap_or(if outcome == Some(&Outcome::Failed) { 422 } else { 200 });
         let media_type = result.media_type.iter().map(|text| ("content-type".to_owned(), text.clone()));
         let others = result.headers.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone()));
-        // Results stored without these rules may contain any header.
+        // A result that was not stored through `Rules::stored` may contain any header.
         let others = others.filter(|(name, _)| !stored_headers::is_internal(name) && stored_headers::is_replayable(name));
         let others = others.filter(|(name, _)| name != NoEffect::HEADER);
         let headers = media_type.chain(others).chain([("idempotent-replayed".to_owned(), "true".to_owned())]).collect();

@@ -10,10 +10,11 @@ use crate::{Answer, ClaimRequest, Client, Refusal, Result, StoredResult};
 #[derive(Clone, Debug)]
 pub struct KeyedRequest {
     claim: ClaimRequest,
-    /// Stored with the response. The claim has it too, except for a webhook.
+    /// The fingerprint to store with the response. The claim has it too, except for a webhook.
     fingerprint: String,
     /// The fingerprint that release 0.1.0-beta computed, if it differs.
     legacy_fingerprint: Option<String>,
+    /// The key under which an earlier release would have stored this request, if it differs.
     earlier_key: Option<EarlierKey>,
     accept_encoding: String,
     pub(super) traceparent: Option<String>,
@@ -25,9 +26,9 @@ impl KeyedRequest {
     /// `key` comes from [`KeySource::admit`]. Each `caller` has its own keys; without one, retries must have the same credentials.
     #[must_use]
     pub fn new(rules: &Rules, source: &KeySource, head: &RequestHead<'_>, body: &[u8], caller: Option<&str>, key: &str) -> Self {
-        // A blank caller is usually a missing id that many users share, so their credentials are compared.
+        // A blank caller is usually a missing id that many users share, so the fingerprint must include their credentials.
         let has_caller = caller.is_some_and(|caller| !caller.trim().is_empty());
-        let credentials = if has_caller { Vec::new() } else { credentials::line(head) };
+        let credentials = if has_caller { Vec::new() } else { credentials::fingerprint_line(head) };
         let fingerprint_of =
             |target, credentials, boundary| Fingerprint::authorized(head.method, target, credentials).with_body(body, boundary);
         let (target, boundary) = (head.target_without_trailing_slash(), head.multipart_boundary());
@@ -40,7 +41,7 @@ impl KeyedRequest {
             let earlier = Some(key_at(head.path())).filter(|key| *key != claim.key).map(|key| EarlierKey::WithoutQuery { key });
             (claim, format!("{WEBHOOK_PREFIX}{}", current.finish()), None, earlier)
         } else {
-            let authorization = head.values("authorization").next().filter(|_| caller.is_none()).unwrap_or_default();
+            let authorization = head.header_values("authorization").next().filter(|_| caller.is_none()).unwrap_or_default();
             let differs = target != head.target || credentials != authorization || boundary.is_some();
             let legacy = differs.then(|| fingerprint_of(head.target, authorization, None).finish());
             let claim = rules.claim(caller, key, current.clone());
@@ -52,8 +53,8 @@ impl KeyedRequest {
             fingerprint,
             legacy_fingerprint,
             earlier_key,
-            accept_encoding: head.texts("accept-encoding").collect::<Vec<_>>().join(","),
-            traceparent: head.texts("traceparent").next().map(str::to_owned),
+            accept_encoding: head.header_texts("accept-encoding").collect::<Vec<_>>().join(","),
+            traceparent: head.header_texts("traceparent").next().map(str::to_owned),
             has_caller,
             is_webhook: source.is_webhook(),
         }
@@ -119,7 +120,7 @@ impl KeyedRequest {
         }
     }
 
-    /// Makes a problem, such as one from [`Reply::undecided`], name the delivery id if this request is a webhook delivery.
+    /// Makes an error response, such as one from [`Reply::undecided`], name the delivery id if this request is a webhook delivery.
     #[must_use]
     pub fn reword(&self, reply: Reply) -> Reply {
         if self.is_webhook { reply.for_webhook() } else { reply }

@@ -1,4 +1,4 @@
-//! Where a request's key comes from.
+//! Finds a request's key: in the `Idempotency-Key` header or, for a webhook, in the headers or body fields that hold its delivery id.
 
 use std::fmt;
 
@@ -22,6 +22,7 @@ pub struct KeySource {
     renamed: Option<Part>,
 }
 
+/// One header or body field that holds the key, or a part of it.
 #[derive(Clone, Debug)]
 enum Part {
     IdempotencyKey,
@@ -98,7 +99,7 @@ impl KeySource {
         (!needs_body).then(|| self.admit(rules, head, b""))
     }
 
-    /// Finds the request's key.
+    /// Finds the request's key, and decides whether to deduplicate the request, run it without deduplication, or reject it.
     pub fn admit(&self, rules: &Rules, head: &RequestHead<'_>, body: &[u8]) -> Admission {
         if !rules.covers(head.method) {
             return Admission::Pass;
@@ -143,7 +144,7 @@ impl Part {
         matches!(self, Self::Json(_) | Self::Form(_))
     }
 
-    fn find(&self, head: &RequestHead<'_>, body: &[u8]) -> fields::Found {
+    fn find(&self, head: &RequestHead<'_>, body: &[u8]) -> fields::FieldValue {
         match self {
             Self::IdempotencyKey => fields::header(head, "idempotency-key"),
             Self::Header(name) => fields::header(head, name.as_str()),
@@ -170,7 +171,7 @@ impl fmt::Display for Part {
     }
 }
 
-/// Several values are escaped, so that `a/b` with `c` differs from `a` with `b/c`.
+/// Joins the parts of a delivery id with `/`. If there are several, each is escaped, so that `a/b` with `c` differs from `a` with `b/c`.
 fn join(mut values: Vec<String>) -> String {
     if values.len() == 1 {
         return values.remove(0);

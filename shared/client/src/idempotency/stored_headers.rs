@@ -5,16 +5,17 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::OF_A_CONNECTION;
 
-/// Holds the request's fingerprint, because the service keeps a key's response but not its fingerprint when it archives the key.
+/// Holds the request's fingerprint (its hash), to detect a reused key even if the service has no fingerprint for it, as for a key that
+/// release 0.3.0 archived.
 pub const FINGERPRINT: &str = "dedup-fingerprint";
 /// Distinguishes a webhook's fingerprint from those of release 0.4.0, which omit the body and would match a request with an empty one.
 pub const WEBHOOK_PREFIX: &str = "webhook:";
-/// Marks a response whose key is escaped, or begins with a caller's or endpoint's digest (see `key.rs`). `earlier.rs` skips such a record,
-/// because it cannot be one that release 0.1.0 stored under an unescaped key.
+/// Marks a response whose stored key begins with a digest that this library added: of the sender, of a webhook's endpoint, or of zeros
+/// (see `key.rs`). `earlier.rs` skips such a record when it looks for a key that release 0.1.0 stored without a digest.
 pub const SCOPED: &str = "dedup-scoped";
 const BASE64_PREFIX: &str = "dedup-base64-";
 
-/// Whether a replay may contain the header with this lowercase name.
+/// Whether a replay (the stored response that a retry receives) may contain the header with this lowercase name.
 pub fn is_replayable(name: &str) -> bool {
     !matches!(name, "content-length" | "set-cookie") && !OF_A_CONNECTION.contains(&name)
 }

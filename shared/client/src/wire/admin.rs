@@ -82,7 +82,7 @@ impl TopicPolicy {
     }
 }
 
-/// The conditions of [`Client::put_topic_with`](crate::Client::put_topic_with).
+/// The options of [`Client::put_topic_with`](crate::Client::put_topic_with).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PutOptions {
     /// The `ETag` that the topic must still have.
@@ -121,7 +121,7 @@ pub struct PutTopic {
     pub version: u64,
     /// The status per home: `applied`, or `pending` if the home or one of the instances lacks the change. Empty after a dry run.
     pub homes: BTreeMap<String, String>,
-    /// The held keys that the change has freed, or would free in a dry run.
+    /// The keys in doubt or out of attempts that the change allows to run again, or would allow in a dry run.
     pub unfinished: Unfinished,
     /// Other fields of the response.
     #[serde(flatten)]
@@ -147,6 +147,6 @@ impl PutTopic {
 pub struct Readiness {
     /// Whether the response had a 2xx status. False while the instance starts or drains.
     pub ready: bool,
-    /// The status of each home and tier (up or degraded), with its cause and start time.
+    /// The status of each home and storage tier (up or degraded), with its cause and start time.
     pub report: Value,
 }

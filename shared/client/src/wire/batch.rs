@@ -1,4 +1,4 @@
-//! Batches: several items in one call, each with its own response or problem, in request order.
+//! Batches: several items in one call, each with its own response or error, in request order.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ pub enum Detail {
 pub struct BatchAnswer<T = Answer> {
     /// One for each item.
     pub results: Vec<BatchItem<T>>,
-    /// The number of items per verdict. Items that failed count as `invalid` or `undecided`.
+    /// The number of items per verdict. Items that failed count as `invalid`, or as `undecided` if they were valid but got no verdict.
     #[serde(default = "BTreeMap::new")]
     pub counts: BTreeMap<String, u64>,
 }

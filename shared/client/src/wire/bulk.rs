@@ -12,7 +12,7 @@ pub struct ForgetAll {
     pub group: Option<String>,
     /// The reason, for the audit log.
     pub reason: String,
-    /// The maximum number of unfinished claims (in progress, in doubt or exhausted) that the request may free. `None` means 0.
+    /// The maximum number of unfinished claims (in progress, in doubt or out of attempts) that may be forgotten. `None` means 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub free_unfinished: Option<u32>,
     /// Counts the unfinished claims without changing anything.
@@ -26,7 +26,7 @@ pub struct ForgetAll {
 pub struct Unfinished {
     /// Claims with an active lease.
     pub in_progress: u64,
-    /// Claims that the topic's failure policy holds.
+    /// Claims whose work may or may not have happened, on a topic with `on_failure: hold`.
     pub in_doubt: u64,
     /// Claims with no attempts left.
     pub exhausted: u64,
@@ -44,7 +44,7 @@ impl Unfinished {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct ForgottenAll {
-    /// The new generation of the topic or group. Keys of earlier generations are ignored.
+    /// The new generation of the topic or group: a counter that each such request raises. Keys of earlier generations are ignored.
     pub generation: i64,
     /// The status per home: `applied`, or `pending` if the service is still retrying.
     pub homes: BTreeMap<String, String>,
@@ -52,7 +52,7 @@ pub struct ForgottenAll {
     pub regions: BTreeMap<String, String>,
     /// Per region, the instances that are out of contact. They may return `duplicate` from their caches until they reconnect.
     pub unheard: BTreeMap<String, Vec<String>>,
-    /// The claims that the request has freed, or would free in a dry run.
+    /// The unfinished claims that the request has forgotten, or would forget in a dry run.
     pub unfinished: Unfinished,
 }
 
@@ -111,6 +111,6 @@ pub struct JobInHome {
     pub matched: u64,
     /// Keys in the range that stay, because they are in progress, in doubt or exhausted.
     pub unfinished: u64,
-    /// Archived keys that stay, because the period of their archive is only partly in the range.
+    /// Keys that stay because they are in an archive (the compact store of older keys) whose period is only partly in the range.
     pub undated: u64,
 }

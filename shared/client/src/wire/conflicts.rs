@@ -1,4 +1,5 @@
-//! Conflicts: keys that two homes granted independently.
+//! Requests and responses for listing and acknowledging conflicts. A conflict is a key that two homes each granted (returned `first` for).
+//! Only a topic that chooses availability over consistency can have conflicts.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

@@ -28,16 +28,16 @@ pub struct CompleteRequest {
     pub result: Option<StoredResult>,
 }
 
-/// What a release says about the handler.
+/// Why a claim is released: how far its handler got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum ReleaseKind {
-    /// It failed, and may have had an effect. The topic's `on_failure` decides whether it is retried.
+    /// The handler failed, and may have had an effect. The topic's `on_failure` decides whether it is retried.
     Failed,
-    /// It failed without an effect, so it is retried even with `on_failure: hold`.
+    /// The handler failed without an effect, so it is retried even with `on_failure: hold`.
     NoEffect,
-    /// It never ran. The key's earlier record is restored, so no attempt is used.
+    /// The handler never ran. The key's earlier record is restored, so no attempt is used.
     NotStarted,
 }
 

@@ -48,7 +48,7 @@ pub struct ResolveItem {
 pub struct ResolvedBatch {
     /// One result per item, in request order.
     pub results: Vec<ResolveResult>,
-    /// The number of items per status, and of `undecided` and `invalid` items.
+    /// The number of items per status, and of the items that failed: `invalid`, or `undecided` if they were valid.
     pub counts: BTreeMap<String, u64>,
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::request::Identified;
+use super::request::HasRequestId;
 use crate::open_enum::open_enum;
 use crate::{Advice, Detail, Previous, Window, broker, new_request_id};
 
@@ -104,8 +104,8 @@ impl Event {
     }
 }
 
-impl Identified for Event {
-    fn identified(&self) -> Cow<'_, Self> {
+impl HasRequestId for Event {
+    fn with_request_id(&self) -> Cow<'_, Self> {
         match self.request_id {
             Some(_) => Cow::Borrowed(self),
             None => Cow::Owned(Self { request_id: Some(new_request_id()), ..self.clone() }),

@@ -1,4 +1,5 @@
-//! Open claims, operator actions on them, and the audit log.
+//! Requests and responses for operators: listing open (uncompleted) claims, releasing or resolving them, and reading the audit log.
+//! To resolve a key is to decide its outcome, or to allow a retry.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -92,7 +93,7 @@ pub struct ForceReleased {
     pub fence: String,
     /// The owner of the released claim.
     pub owner: Option<String>,
-    /// The fallback home that granted the key, if its own home did not.
+    /// The region that granted the key in place of its home, as the topic's `consistency` may allow.
     pub decided_in: Option<String>,
     /// Unreachable homes. Any claim on the key in those homes remains open.
     pub incomplete: Vec<String>,
@@ -137,7 +138,7 @@ pub struct Resolved {
     pub attempt: i64,
     /// The owner of the last attempt.
     pub owner: Option<String>,
-    /// The fallback home that granted the key, if its own home did not.
+    /// The region that granted the key in place of its home, as the topic's `consistency` may allow.
     pub decided_in: Option<String>,
     /// Unreachable homes. Any claim on the key in those homes remains open.
     pub incomplete: Vec<String>,

@@ -44,7 +44,7 @@ pub struct Lookup {
     pub key: Option<String>,
     /// The home that owns it.
     pub home_region: Option<String>,
-    /// Other fields of the response: timestamps, fence, owner, result and the state in each tier.
+    /// Other fields of the response: timestamps, fence, owner, result and the state in each storage tier, such as Redis.
     #[serde(flatten)]
     pub extra: Map<String, Value>,
 }

@@ -59,7 +59,8 @@ pub struct ClaimRequest {
     /// How long to wait for another worker's open claim to finish, in milliseconds. `None` does not wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
-    /// Offers to verify the key if it is in doubt. [`Client::process_once_verified`](crate::Client::process_once_verified) sets this.
+    /// If the key is in doubt, offers to find out whether its work happened.
+    /// [`Client::process_once_verified`](crate::Client::process_once_verified) sets this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub verify: bool,
     /// How long after its last attempt or verification a key may be verified, in milliseconds. `None` means two minutes.
@@ -82,13 +83,13 @@ impl ClaimRequest {
 }
 
 /// A request that carries a request id, by which the service recognizes its retries.
-pub(crate) trait Identified: Clone {
+pub(crate) trait HasRequestId: Clone {
     /// Returns the request itself, or a copy with a new request id if it has none.
-    fn identified(&self) -> Cow<'_, Self>;
+    fn with_request_id(&self) -> Cow<'_, Self>;
 }
 
-impl Identified for CheckRequest {
-    fn identified(&self) -> Cow<'_, Self> {
+impl HasRequestId for CheckRequest {
+    fn with_request_id(&self) -> Cow<'_, Self> {
         match self.request_id {
             Some(_) => Cow::Borrowed(self),
             None => Cow::Owned(Self { request_id: Some(new_request_id()), ..self.clone() }),
@@ -96,9 +97,9 @@ impl Identified for CheckRequest {
     }
 }
 
-impl Identified for ClaimRequest {
+impl HasRequestId for ClaimRequest {
     /// Also fills in the owner.
-    fn identified(&self) -> Cow<'_, Self> {
+    fn with_request_id(&self) -> Cow<'_, Self> {
         let mut claim = Cow::Borrowed(self);
         if self.request_id.is_none() {
             claim.to_mut().request_id = Some(new_request_id());

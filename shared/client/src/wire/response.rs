@@ -14,7 +14,7 @@ open_enum! {
         Duplicate = "duplicate",
         /// Another worker holds the claim.
         InProgress = "in_progress",
-        /// The key is known with a different fingerprint.
+        /// The key is stored with a different fingerprint (the caller's hash of the payload).
         Mismatch = "mismatch",
         /// An earlier attempt may or may not have had an effect, and the topic holds the key until it is verified or resolved.
         InDoubt = "in_doubt",
@@ -44,7 +44,7 @@ open_enum! {
         Hot = "hot",
         /// The home's Postgres tables of recent keys.
         Warm = "warm",
-        /// The home's archive.
+        /// The home's archive: the compact form in which Postgres stores older keys.
         Cold = "cold",
     }
 }
@@ -111,7 +111,7 @@ pub struct Answer {
     pub first_until: Option<String>,
     /// `Some(false)` if the topic has `mode: observe`, in which every request gets `first`.
     pub enforced: Option<bool>,
-    /// With `mode: observe`, the verdict that `mode: enforce` would have returned, or `undecided`.
+    /// With `mode: observe`, the verdict that `mode: enforce` would have returned, or `undecided` if the service could not tell.
     pub would_be: Option<String>,
 }
 
