@@ -91,6 +91,8 @@ impl<A> Job<A> {
             if inner.pending == 0
                 && let Some(done) = inner.done.take()
             {
+                // The caller takes this lock as soon as it wakes.
+                drop(inner);
                 let _ = done.send(());
             }
             return true;
