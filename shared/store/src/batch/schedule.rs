@@ -141,6 +141,7 @@ pub struct Schedule<I> {
     /// When to look for a call type that waits behind another; `None` while the queue is empty.
     overtake_at: Option<Instant>,
     last_start: Instant,
+    last_call_keys: usize,
     /// The moving average of call durations.
     typical: Duration,
     /// Whether a retry of locked keys is in flight.
@@ -164,6 +165,7 @@ impl<I: Waiting> Schedule<I> {
             calls: Vec::new(),
             overtake_at: None,
             last_start: now,
+            last_call_keys: 0,
             typical: Duration::ZERO,
             locked_call: false,
             locks_cleared: false,
@@ -193,6 +195,7 @@ impl<I: Waiting> Schedule<I> {
         if let Some(first) = batch.entries.first() {
             self.calls.push((first.leader.digest(), first.leader.call_type()));
             self.last_start = now;
+            self.last_call_keys = batch.entries.len();
         }
         Some(batch)
     }
@@ -225,10 +228,12 @@ impl<I: Waiting> Schedule<I> {
         (self.typical * 2).clamp(SLOW_CALL, SLOW_CALL_MAX)
     }
 
-    /// Returns until when new requests need not be enqueued, unless a call ends first.
+    /// Returns until when new requests need not be enqueued, unless a call ends first. That takes a timer, which is wasted on a lone
+    /// caller.
     pub fn busy_until(&self, lanes: Lanes, now: Instant) -> Option<Instant> {
         let is_short_call = !lanes.is_remote && matches!(self.calls[..], [(_, CallType { large_topic: None, .. })]);
-        Some(self.last_start + SHORT_CALL).filter(|until| is_short_call && now < *until)
+        let has_other_callers = self.last_call_keys > 1 || !self.queue.is_empty();
+        Some(self.last_start + SHORT_CALL).filter(|until| is_short_call && has_other_callers && now < *until)
     }
 
     /// Returns when to poll the schedule again if no event arrives first.
