@@ -5,6 +5,7 @@ mod admin;
 mod attempts;
 mod backlog;
 mod conflicts;
+mod delayed_task;
 mod finish;
 mod keys;
 pub(crate) mod lease;

@@ -4,10 +4,10 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::sync::{oneshot, watch};
 
 use super::Client;
+use super::delayed_task::DelayedTask;
 use crate::{Error, Grant, Problem, Result};
 
 /// The lease to assume if the service reports none, as for a topic with `mode: observe`.
@@ -32,7 +32,11 @@ impl Term {
         Self { start, length: lease_ms_left.map_or(DEFAULT_LEASE, Duration::from_millis) }
     }
 
-    /// Whether half of the lease is over. A renewal is due after a third.
+    fn renewal_due(self) -> Instant {
+        self.start + self.length / 3
+    }
+
+    /// Whether half of the lease is over.
     pub fn is_overdue(self) -> bool {
         self.start.elapsed() >= self.length / 2
     }
@@ -46,7 +50,10 @@ impl Term {
 #[derive(Debug)]
 #[must_use = "dropping this stops the renewal"]
 pub struct Renewal {
-    task: JoinHandle<()>,
+    /// Most claims end before their first renewal, so the task starts only then.
+    _task: DelayedTask,
+    /// The task drops the sender when the lease is lost, and stops when this is dropped.
+    lost: oneshot::Receiver<()>,
 }
 
 impl Client {
@@ -93,25 +100,29 @@ impl Client {
 
 impl Renewal {
     pub(super) fn start(client: &Client, grant: &Grant, lease_ms: Option<u64>, term: watch::Sender<Term>) -> Self {
-        Self { task: RUNTIME.spawn(renew_until_lost(client.in_current_trace(), grant.claim_token.clone(), lease_ms, term)) }
+        let first_due = term.borrow().renewal_due();
+        let renew = renew_until_lost(client.in_current_trace(), grant.claim_token.clone(), lease_ms, term);
+        let (mut owner, lost) = oneshot::channel();
+        let task = async move {
+            tokio::select! {
+                biased;
+                () = owner.closed() => {}
+                () = renew => {}
+            }
+        };
+        Self { _task: DelayedTask::new(&RUNTIME, first_due, task), lost }
     }
 
     /// Returns when the service reports the lease as lost. An overdue lease is not lost: it can be extended until a takeover.
     pub(super) async fn lost(&mut self) {
-        _ = (&mut self.task).await;
-    }
-}
-
-impl Drop for Renewal {
-    fn drop(&mut self) {
-        self.task.abort();
+        _ = (&mut self.lost).await;
     }
 }
 
 async fn renew_until_lost(client: Client, claim_token: String, lease_ms: Option<u64>, term: watch::Sender<Term>) {
     loop {
-        let Term { start, length } = *term.borrow();
-        tokio::time::sleep_until((start + length / 3).into()).await;
+        let current @ Term { length, .. } = *term.borrow();
+        tokio::time::sleep_until(current.renewal_due().into()).await;
         let sent_at = Instant::now();
         // A request that gets no response must leave time for another attempt within the lease.
         let attempt = client.clone().with_renewal_connections().with_timeout(client.timeout.min((length / 3).max(Duration::from_secs(1))));
