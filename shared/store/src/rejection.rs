@@ -26,7 +26,7 @@ pub enum RejectionKind {
     Overloaded,
     /// Another transaction has locked the key.
     KeyBusy,
-    /// The home is unreachable or failed verification.
+    /// The home is unreachable, or its identity, schema or durability settings are wrong.
     HomeUnavailable,
     /// The home returned an error.
     StoreUnavailable,

@@ -8,7 +8,7 @@ use reqwest::Url;
 
 use crate::{Error, Result};
 
-/// How long an address is tried last after it failed to respond.
+/// How long the other addresses are preferred to one that failed to respond.
 const COOLDOWN: Duration = Duration::from_secs(5);
 /// A healthy server accepts a connection sooner, and a short timeout makes failover fast.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

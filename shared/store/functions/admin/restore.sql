@@ -9,9 +9,11 @@
 CREATE OR REPLACE FUNCTION dedup.json_hash(p_json jsonb) RETURNS uuid LANGUAGE sql STABLE AS $$
   SELECT encode(substring(sha256(convert_to(p_json::text, 'UTF8')) FOR 16), 'hex')::uuid $$;
 
--- The hash in a row's mark. It leaves out the columns that the janitor changes for its own
--- purposes, and those that the marks of earlier releases do not cover. It includes a verification
--- (claims/verify.sql), which can end without changing any other column.
+-- The hash in a row's mark, for a row of any table. It leaves out two kinds of column:
+--   segment_id, check_ms  the janitor changes them, which must not count as a local change
+--   the others            the marks that earlier releases stored do not cover them
+-- `replaced` (a claim's previous attempt) is hashed after all while it records that a consumer is
+-- verifying the claim (claims/verify.sql), because that can end without changing another column.
 CREATE OR REPLACE FUNCTION dedup.row_hash(p_row anyelement) RETURNS uuid LANGUAGE sql STABLE AS $$
   SELECT dedup.json_hash(
     row_json - 'segment_id' - 'check_ms' - 'replaced' - 'inbox_receipt' - 'details'
@@ -56,6 +58,7 @@ BEGIN
       v_new.changed_ms, v_new.shorter_windows, coalesce(v_new.hold_from_ms, 0))
     ON CONFLICT (name) DO UPDATE SET
       version = v_new.version, stamp = v_new.stamp,
+      -- A generation is hashed into each key, and rises to delete them all. It must never fall.
       generation = greatest(t.generation, v_new.generation),
       groups = dedup.higher_generations(t.groups, v_new.groups),
       revision = excluded.revision, deleted = v_new.deleted,
@@ -64,7 +67,7 @@ BEGIN
       keep_results_ms = v_new.keep_results_ms, policies = v_new.policies,
       changed_ms = v_new.changed_ms, shorter_windows = v_new.shorter_windows,
       hold_from_ms = excluded.hold_from_ms
-    WHERE t.closing IS NULL
+    WHERE t.closing IS NULL   -- no operator is deleting the topic or its keys
       AND t.stamp IN (v_new.stamp, dedup.imported_hash(p_source, 'topics', v_mark_id));
   IF FOUND THEN
     PERFORM dedup.mark_imported(p_source, 'topics', ARRAY[v_mark_id], ARRAY[v_new.stamp], NULL);
@@ -73,8 +76,9 @@ BEGIN
     FROM dedup.topics t WHERE t.name = v_new.name AND p_topic ->> 'used_until_ms' IS NOT NULL;
 END $$;
 
--- Begins an import: writes the topics, and raises the epoch (the highest part of a fence) above
--- that of the imported fences.
+-- Begins an import and writes the topics. Each accepted key has a fence (fencing token), which must
+-- always rise. This home's epoch, which forms the high bits of its new fences, is therefore raised
+-- above that of the export.
 --   status  ok, older (than an export that was imported before) or busy (another import is running)
 --   source  the p_source for the other functions
 --   kept    the topics that were defined here independently, with other settings
@@ -84,9 +88,9 @@ CREATE OR REPLACE FUNCTION dedup.restore_begin_v1(p_home uuid, p_name text, p_ex
 DECLARE
   v_weaker_topic text;
   v_same_name    boolean := p_name = (SELECT h.name FROM dedup.home h);
-  -- Claim tokens work only in a home of the same name. Elsewhere the fences may change. They are
-  -- shifted above those in dedup.floors, because a claim with a lower fence counts as deleted by an
-  -- operator, with its whole topic or group.
+  -- When an operator deletes all keys of a topic or group, dedup.floors stores the current fence,
+  -- and claims below it become invalid. Imported fences are raised above those of this home's
+  -- floors. In a home of the same name they stay, because the export's claim tokens still work.
   v_epoch_shift  int := (SELECT coalesce(max(dedup.fence_epoch(f.fence)), 0) FROM dedup.floors f
                           WHERE NOT v_same_name);
 BEGIN
@@ -146,7 +150,7 @@ BEGIN
     CONTINUE WHEN v_forget.at_ms < (SELECT log_end.at_ms FROM dedup.forget_position log_end)
       OR EXISTS (SELECT FROM dedup.forget_log logged
                   WHERE logged.digest = v_forget.digest AND logged.at_ms = v_forget.at_ms
-                    AND NOT logged.here_only);
+                    AND NOT logged.here_only);   -- such an entry only cleared caches
     PERFORM dedup.log_forget(v_forget.digest, v_forget.at_ms);
   END LOOP;
   RETURN jsonb_array_length(p_rows);
@@ -208,7 +212,7 @@ DECLARE
   v_shift   bigint := (SELECT s.fence_shift FROM dedup.import_sources s WHERE s.number = p_source);
   v_kept    record;
 BEGIN
-  PERFORM dedup.lock_layout();
+  PERFORM dedup.lock_layout();   -- the janitor's changes of partitions wait for this transaction
   IF v_shift > 0 THEN   -- see restore_begin_v1
     SELECT jsonb_agg(
              row_json || jsonb_build_object('fence', (row_json ->> 'fence')::bigint + v_shift))
@@ -307,7 +311,7 @@ BEGIN
    WHERE s.number = p_source AND a.import_source = p_source AND a.import_run <> s.run
      AND a.state <> 'dead';
   IF FOUND THEN
-    UPDATE dedup.layout SET generation = generation + 1;
+    UPDATE dedup.layout SET generation = generation + 1;   -- counts changes to the set of archives
     PERFORM dedup.changed('segments');
   END IF;
   PERFORM pg_notify('dedup_forget', '');

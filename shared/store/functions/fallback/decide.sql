@@ -1,11 +1,13 @@
--- Decides checks and claims, and finishes claims, in a fallback home: a home that acts on behalf of
--- the home that owns the keys (p_for). Instances call these functions when p_for is unreachable, or
--- in another region. The table dedup.sides records which applies (state.sql). The ordinary
--- functions do the work, and the same transaction records it in the journal: the queue of grants
--- (`first` verdicts) to deliver to p_for (entries.sql).
+-- Decides checks and claims, and finishes claims, in a fallback home: a database that stands in for
+-- the home that owns the keys (p_for). It does so in two cases:
+--   `consistency: available`  while p_for is unreachable. The table dedup.sides has a row per other
+--                             home, and its column `apart` is true during such an outage (state.sql)
+--   `consistency: eventual`   always, to spare the round trip to p_for's region
+-- The ordinary functions do the work, and the same transaction records it in the journal: the queue
+-- of grants (`first` verdicts) to deliver to p_for (entries.sql).
 --
--- A digest is the hash of a key, and a dedup.fact is a decoded record whose `kind` says what
--- happened to it (base/codes.sql).
+-- A digest is the hash of a key. A dedup.fact is the result for one key. Its `kind` says whether the
+-- key was found or granted, with its record, or why it was not decided here (base/codes.sql).
 --
 -- OFFSET 0 keeps a subquery one index probe per key, instead of a join.
 
@@ -58,6 +60,8 @@ GRANT EXECUTE ON FUNCTION dedup.decided_here_v1 TO dedup_service;
 
 -- Splits the requests into one array per field, and calls dedup.decide_keys with the lock timeout
 -- of instances. A request's group and key are stored only if the key's own home would store them.
+-- p_filters to p_locations are the hits in the instance's Bloom filters. They and the requests'
+-- fields are only passed on, and claims/decide.sql explains them.
 CREATE OR REPLACE FUNCTION dedup.decide_for_fallback(p_context dedup.context,
     p_topics dedup.topic_state[], p_filters uuid[], p_candidates uuid[], p_locations int[],
     p_requests dedup.request[])
@@ -151,12 +155,13 @@ BEGIN
   IF v_decisions IS NOT NULL THEN RETURN QUERY SELECT * FROM dedup.decision_rows(v_decisions); END IF;
 
   v_summary.at_ms := v_context.now_ms;
+  -- With these two, the instance's cache notices a later deletion of a key, or a failover.
   v_summary.as_of := v_context.forget_pos;
   v_summary.incarnation := dedup.incarnation_of(v_context);
   v_summary.origin_ms := v_context.origin_ms;
   v_summary.fences := v_fences;
   v_summary.home_ms := dedup.now_ms();
-  v_summary.confirmed := dedup.is_confirmed();
+  v_summary.confirmed := dedup.is_confirmed();   -- a required standby still follows this primary
   RETURN NEXT v_summary;
 END $$;
 
@@ -171,8 +176,8 @@ BEGIN
   SELECT dedup.is_in_delivery(j) AND dedup.is_open(j.meta) INTO v_in_delivery
     FROM dedup.journal j WHERE j.digest = p_request.digest AND j.fence = p_request.fence FOR UPDATE;
   IF FOUND THEN RETURN CASE WHEN v_in_delivery THEN 'busy' END; END IF;
-  -- The record of a delivered grant may still be here. In an `eventual` topic, so may a later
-  -- grant.
+  -- The grant has been delivered, but is still finished here if its record remains. An `eventual`
+  -- topic is always decided here, so a record with another fence is a takeover that ends the claim.
   RETURN CASE WHEN NOT EXISTS (
     SELECT FROM dedup.segment_rows(dedup.read_layout(), ARRAY[p_request.digest]) claim
      WHERE claim.fence = p_request.fence

@@ -28,7 +28,7 @@ pub struct ArchiveReader {
 }
 
 impl ArchiveReader {
-    /// Creates a reader that skips the `forgotten` keys.
+    /// Creates a reader that skips the `forgotten` keys, which an operator has deleted since the archive was built.
     pub fn new(archive: i32, classes: Vec<ExpiryClass>, forgotten: HashSet<ShortDigest>) -> Self {
         Self { archive, classes, forgotten, next: Some(Uuid::nil()) }
     }
