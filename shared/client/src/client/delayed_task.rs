@@ -21,7 +21,7 @@ impl DelayedTask {
         let waker = Waker::from(Arc::new(Spawner { runtime, task: Mutex::new(Some(Box::pin(task))) }));
         let _entered = runtime.enter();
         let mut timer = Box::pin(tokio::time::sleep_until(start_at.into()));
-        // Without `unconstrained`, a caller that has used up its budget would register no timer, and may then block its thread.
+        // Without `unconstrained`, a caller that has used up Tokio's cooperative budget would set no timer, and may then block its thread.
         if pin!(unconstrained(&mut timer)).poll(&mut Context::from_waker(&waker)).is_ready() {
             waker.wake();
         }
