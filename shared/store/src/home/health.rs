@@ -58,9 +58,11 @@ enum State {
 struct Failure {
     why: String,
     since: Instant,
+    /// When a request last failed, or `None` if only probes have.
     last_request: Option<Instant>,
-    /// The operation that Postgres has rejected. Reads and other operations may still succeed.
+    /// The first operation that Postgres rejected with an error. A failure of another kind, such as a timeout, clears it.
     rejected: Option<&'static str>,
+    /// Whether health reports show it, which takes [`PERSISTENT_FAILURE_TIME`].
     is_reported: bool,
 }
 
@@ -166,6 +168,8 @@ impl Health {
         self.failure().as_ref().filter(|failure| failure.is_reported).map(|failure| (failure.why.clone(), failure.since))
     }
 
+    /// Ends the series of failures. If Postgres rejected an operation, only a write by that same operation does so, because reads and other
+    /// operations may succeed while the cause, such as a full disk, remains.
     pub fn record_success(&self, operation: &str, has_written: bool) {
         if has_written {
             self.has_written.store(true, Ordering::Relaxed);
@@ -184,6 +188,7 @@ impl Health {
         }
     }
 
+    /// Starts or extends the series of failures. `request` is the time of a failed request, or `None` for a probe.
     fn continue_failure(&self, operation: &'static str, error: &CallError, request: Option<Instant>) {
         let mut current = self.failure();
         let new = || Failure { why: String::new(), since: Instant::now(), last_request: None, rejected: None, is_reported: false };

@@ -75,6 +75,7 @@ impl Homes {
                 server: Server::new(),
                 backlog: Backlog::new(settings.queue_items),
                 topics: TopicCopies::new(Arc::clone(&link)),
+                // The keys that operators have deleted, whose cache entries are invalid.
                 forgets: Forgets::new(),
                 filters: Filters::new(Arc::clone(&segments_changed)),
                 metrics: metrics.clone(),
@@ -109,10 +110,14 @@ impl Homes {
         self.iter().filter(|home| home.rejection().is_none()).filter_map(|home| home.link.round_trip()).max().unwrap_or_default()
     }
 
-    /// Returns the homes to which `dedup reshard` may have copied a claim of home `id` with this fence. Each reshard raises the home's
-    /// epoch, a counter that is part of its fences and of its incarnation (see `server.rs`). Pass the `incarnation` at which the home
-    /// finished the claim to leave out later reshards, which copied it already finished.
+    /// Returns the homes to which `dedup reshard` may have copied a claim that home `id` granted with the fencing token `fence`.
+    ///
+    /// Each reshard raises a counter in the home, its epoch. The token contains the epoch of the grant, so earlier reshards are left out.
+    ///
+    /// If the home has just updated the claim (completed it, say), pass the `incarnation` from its response, which contains the epoch of
+    /// that update. Later reshards are then left out too, because their copies include the update.
     pub(crate) fn successors(&self, id: HomeId, fence: Fence, incarnation: Option<i32>) -> Vec<HomeId> {
+        // Read from the home when this instance last connected. It has a handover for each reshard that moved a key prefix away.
         let verified = self.get(id).server.verified();
         let is_between = |epoch: i32| i64::from(epoch) >= fence.epoch() && incarnation.is_none_or(|handled| epoch < epoch_of(handled));
         let handovers = verified.iter().flat_map(|verified| &verified.handovers).filter(|handover| is_between(handover.epoch));
@@ -124,7 +129,7 @@ impl Homes {
         &self.table
     }
 
-    /// Returns the topics that have `mode: observe` in any home.
+    /// Returns the topics that have `mode: observe` in any home. That is a dry run: callers get `first` even for a duplicate.
     pub fn observed_topics(&self) -> Vec<Topic> {
         let observed = |home: &Arc<Home>| -> Vec<Topic> {
             let topics = home.topics.all();
@@ -135,12 +140,12 @@ impl Homes {
         all.into_iter().collect()
     }
 
-    /// Returns the unfinished `dedup reshard` moves of this region's homes, each with the home's name.
+    /// Returns the unfinished moves of key prefixes (`dedup reshard`) in this region's homes, each with the home's name.
     pub fn unfinished_moves(&self) -> Vec<(&str, RecordedMove)> {
         self.own().flat_map(|home| self.ownership.unfinished_moves(home.id).into_iter().map(|moved| (&*home.spec.name, moved))).collect()
     }
 
-    /// Returns the statistics of each home's loaded filters, with its name.
+    /// Returns the statistics of each home's loaded Bloom filters, with its name.
     pub fn filters(&self) -> Vec<(String, FilterHealth)> {
         self.iter().map(|home| (home.spec.name.clone(), home.filters.loaded().health())).collect()
     }

@@ -152,9 +152,15 @@ impl Link {
         (0..self.size + 2).filter(|index| !self.connections.is_open(*index)).map(|index| self.slot_at(index)).collect()
     }
 
-    /// Chooses the least busy connection, avoiding first oversized calls and then large calls of other topics.
-    /// The last of three or more connections is a spare. A large call uses it only to avoid those calls, and an oversized call never does.
+    /// Chooses a connection for a batch of requests. `large` is `None` for a batch of small ones.
+    ///
+    /// A call waits for the earlier ones on its connection. In order of importance, it avoids a connection that needs a slow handshake, has
+    /// an oversized call, has a large call of another topic, or is not among the `usual` ones. Of the rest, it takes the least busy.
+    ///
+    /// The last of three or more connections is a spare, so that slow calls cannot occupy them all. For a large call it is not among the
+    /// `usual` ones, and an oversized call never uses it.
     pub fn request_slot(&self, large: Option<LargeCall>) -> Slot<'_> {
+        // Each of these four is a number of connections, counted from index 0. `all` leaves out the one for `Lane::Auxiliary`.
         let all = self.size.saturating_sub(1);
         let without_spare = all.saturating_sub(1).max(LOCAL_CONNECTIONS).min(all);
         let usual = if large.is_some() { self.call_connections().min(without_spare) } else { self.call_connections() };

@@ -1,8 +1,7 @@
 //! Connects to a home, measures the round-trip time, and verifies that the database is the expected home.
 //!
-//! A home is remote beyond [`LOCAL_ROUND_TRIP`], and distant beyond [`DISTANT`]. Its epoch is a counter that rises with a recovery or
-//! reshard, and its incarnation combines the epoch with the Postgres timeline. A primary is confirmed while a synchronous standby has
-//! recently acknowledged one of its commits.
+//! A home is remote beyond [`LOCAL_ROUND_TRIP`], and distant beyond [`DISTANT`]. Its epoch is a counter that `dedup recover` and
+//! `dedup reshard` raise. A primary is confirmed while a synchronous standby has recently acknowledged one of its commits.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -89,11 +88,14 @@ impl Monitor {
         std::future::pending().await
     }
 
+    /// Checks that the database is the configured home and is not outdated, and stores the identity that requests send with their calls.
     async fn identify(&self, connection: &NotificationConnection) -> Result<(), DownReason> {
         let (home, tiers) = (&self.home, &self.instance.tiers);
         let (table, secret_id) = (tiers.homes.table(), tiers.secret.id());
         let hello = self.call(call_hello(&connection.client)).await?.ok_or(DownReason::NoSchema)?;
         let problems = check_home(&hello, table, home.id, Some(secret_id), home.durability);
+        // Key prefixes that differ from the configuration may be the result of a restore. These checks therefore run despite that problem,
+        // so that `verify_history` can detect the restore and stop the database from serving.
         if problems.iter().all(HomeProblem::is_about_prefixes) {
             self.verify_deployment(hello.deployment)?;
             self.verify_schema(&connection.client).await?;
@@ -116,9 +118,11 @@ impl Monitor {
         if home.server.verified().is_some_and(|old| old.identity != identity || old.epoch != hello.epoch) {
             tracing::warn!(home = %home.spec.name, "home identity or epoch changed; cached records invalidated");
             home.link.connections.drop_all();
+            // Drops the in-memory list of keys that operators have deleted. No cache entry is trusted until it has been read again.
             home.forgets.reset();
         }
         let ShardState { handovers, first_home_id, .. } = hello.shards;
+        // Ties cache entries to this server process and database, so that a restored copy that shares Redis cannot supply them.
         let cache_id = cache_id(hello.home_id, &tiers.homes.ownership.opened_as(home.id));
         home.server.set_verified(VerifiedIdentity { identity, cache_id, epoch: hello.epoch, first_home_id, handovers });
         Ok(())
@@ -129,6 +133,7 @@ impl Monitor {
         if *self.instance.deployment.get_or_init(|| found) != found {
             return Err(DownReason::FailedChecks(vec![HomeProblem::OtherDeployment]));
         }
+        // `hot` is the Redis cache, which keeps the entries of each deployment apart.
         self.instance.tiers.hot.iter().for_each(|hot| hot.use_deployment(found));
         Ok(())
     }

@@ -31,6 +31,9 @@ impl Monitor {
     }
 
     /// Compares a newly connected database with everything that is known about its home. Fails if it is suspended.
+    ///
+    /// A restored database cannot tell by itself that it is behind. So this first collects the positions known elsewhere: in Redis and on
+    /// disk, on the home's other hosts (at the first connection only), and in the other homes. The last step makes the comparison.
     pub(super) async fn verify_history(&self, client: &Client, hello: &HomeDescription) -> Result<(), DownReason> {
         self.sync_position(hello.shards.first_home_id).await;
         if self.home.server.verified().is_none() {
@@ -38,6 +41,7 @@ impl Monitor {
         }
         self.call(self.ownership().read_first(self.home.id, client)).await?;
         self.ownership().wait_for_first_reads().await;
+        // Positions advance only about once a second. This detects a shorter loss, by looking for this instance's last acknowledged write.
         self.call(self.home.server.last_write.check(client)).await?;
         self.exchange_map(client, Report::Position).await
     }
@@ -83,6 +87,7 @@ impl Monitor {
         }
     }
 
+    /// Merges this instance's map with the home's, in both directions. Fails if the home is suspended.
     async fn exchange_map(&self, client: &Client, report: Report) -> Result<(), DownReason> {
         self.bulk_call(self.ownership().exchange(self.home.id, client, report))
             .await?
@@ -90,6 +95,7 @@ impl Monitor {
     }
 
     /// Merges the home's position with the copies in Redis and on disk. Returns whether all of them could be used.
+    /// The copies are stored under `first_home_id`, the id that the home was created with, which a restore keeps.
     async fn sync_position(&self, first_home_id: uuid::Uuid) -> bool {
         let mut history = self.ownership().history_of(self.home.id);
         let is_complete = self.instance.positions.sync(first_home_id, &mut history).await;

@@ -1,8 +1,11 @@
 //! Merges an ownership map with one home's copy of it.
 //!
-//! The map records who owns each prefix. For each home, it also has the runs (periods of one server process) and the position: how far the
-//! database has advanced. A checkpoint (unrelated to Postgres's) is the part of a position that rises about once a second while the home
-//! grants keys. A home that is behind the map is suspended: it returns no verdicts. A loss is a period whose keys a home may lack.
+//! The map records which home owns each key prefix, and each home's position: how far its database has advanced. A position includes a
+//! checkpoint (unrelated to Postgres's), a counter that rises about once a second while the home accepts keys. A database that is behind
+//! the map, as after a restore, is suspended: it returns no verdicts.
+//!
+//! The map also lists each home's runs, the periods in which one Postgres process served it. Comparing them with a database's own runs
+//! reveals a loss: a period whose keys the database may lack.
 
 use dedup_core::{HomeState, Loss, OwnershipMap, Run};
 use tokio_postgres::GenericClient;
@@ -102,6 +105,7 @@ pub async fn exchange(client: &impl GenericClient, known: &OwnershipMap, report:
     try_exchange(client, known, report).await
 }
 
+/// Reads the home's state, merges `known` into it, and writes the result unless another writer has changed `revision` meanwhile.
 async fn try_exchange(client: &impl GenericClient, known: &OwnershipMap, report: Report) -> Result<Exchanged, tokio_postgres::Error> {
     let stored = read_state(client).await?;
     let state = &stored.state;
@@ -109,9 +113,11 @@ async fn try_exchange(client: &impl GenericClient, known: &OwnershipMap, report:
     merged.merge(known);
     let suspended = state.suspension(&merged).map(|why| why.message(&state.name));
     // Set if `dedup reshard` has copied a whole prefix to this home and handed it over. The write below makes the home serve it.
+    // This `position` is the id of the last copied batch, not a home's position.
     let received = state.completed_copy(&merged).and_then(|moved| moved.position);
     // A primary that no standby has confirmed may have been replaced. Its position must not make the new primary look outdated.
     let position = (report != Report::Nothing && suspended.is_none() && stored.is_confirmed).then(|| state.next_position());
+    // `merged` is what is known already. `map` adds the home's new position, which holds only if the write below commits.
     let mut map = merged.clone();
     position.into_iter().for_each(|position| map.add_position(&state.name, position));
     if let (Some(_), Some(run)) = (position, stored.current_run()) {
@@ -119,10 +125,14 @@ async fn try_exchange(client: &impl GenericClient, known: &OwnershipMap, report:
     }
 
     let new_loss = stored.unrecorded_loss(&merged);
+    // Checkpoints advance all the time, so they alone are written only about once a second.
     let is_urgent = suspended != stored.suspended || received.is_some() || new_loss.is_some() || map.differs_beyond_checkpoints(&state.map);
     let is_due = stored.is_write_due || report == Report::FinalPosition;
+    // Stays `None` if nothing is written: there was no need, another writer won, or a routine write failed.
     let mut runs: Option<JsonText<Vec<Run>>> = None;
+    // The last case is the home's first use after a restart or restore. That write starts its new run.
     if is_urgent || is_due && map != state.map || stored.is_reopened && position.is_some() {
+        // A home that has `received` a prefix is behind the map only until this write, so it is not suspended.
         let (json, reason) = (serde_json::json!(map).to_string(), suspended.as_ref().filter(|_| received.is_none()));
         let (has_lost_commits, checkpoint) = (state.has_lost_commits(&merged), position.map(|position| position.checkpoint));
         let sql = "SELECT dedup.store_map_v2($1, $2, $3, $4, $5, $6, $7) /* dedup: ownership */";

@@ -76,6 +76,8 @@ impl Survey {
         .await;
     }
 
+    /// Replaces each home's state with the result of `step`, or lists the home as unreachable if that fails. It skips a home without a
+    /// `revision`, whose schema predates the map.
     async fn update(&mut self, step: impl AsyncFn(&Client) -> Result<StoredState, Cause>) {
         let steps = std::mem::take(&mut self.homes).into_iter().map(|(name, (client, old))| async {
             let new = if old.revision.is_some() { within(step(&client)).await } else { Ok(old) };
@@ -99,6 +101,7 @@ impl Survey {
         let state = &self.stored(home)?.state;
         let mut map = state.merged_map();
         map.merge(&self.map);
+        // A home that has received a whole prefix from `dedup reshard` only seems to be behind: storing the map makes it serve that prefix.
         state.suspension(&map).filter(|_| state.completed_copy(&map).is_none())
     }
 
@@ -117,6 +120,7 @@ impl Survey {
         let stored = self.stored(home)?;
         let mut map = stored.state.merged_map();
         map.merge(&self.map);
+        // The last lost keys left no trace, so the period lasts at least until now, as it will once the home records it.
         let unrecorded = stored.unrecorded_loss(&map).map(|loss| Loss { until_ms: loss.until_ms.max(stored.state.now_ms), ..loss });
         stored.loss.into_iter().chain(unrecorded).reduce(Loss::union)
     }

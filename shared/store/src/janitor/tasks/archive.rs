@@ -1,6 +1,10 @@
 //! Replaces a frozen segment (a partition of keys that can no longer change) with an archive: the sorted, shortened digests (hashes) of its
 //! completed keys. If they have all expired, it only takes the segment out of use.
 //!
+//! Records that expired by `horizon_ms` are left out, and so lost for good. That is the current time if there is only one home. Otherwise
+//! it lags by up to a week: another home may have accepted keys in this one's place during an outage, and until they have been copied here,
+//! expired records are needed to detect a key that was accepted twice.
+//!
 //! In the SQL, `meta` holds a record's state and flags, and `dedup.t_out` decodes a stored time.
 
 use std::fmt;
@@ -20,6 +24,9 @@ use crate::janitor::pace::Pace;
 const PAGE_ROWS: i32 = 10_000;
 
 /// `settled` means that the transactions from before the freeze, which could still change the segment, have ended.
+///
+/// It skips a segment whose archive is built but not in use yet; `publish.rs` finishes that. At level 0, an archive's `inputs` are segment
+/// ids. At higher levels, they are the ids of the archives that were merged into it.
 const FIND_DUE: &str = "
     SELECT segment_id, origin_ms FROM dedup.segments s
      WHERE state = 'frozen' AND settled
@@ -56,6 +63,7 @@ impl Task for Archive {
         let built = segment.build_archive(context).await?;
         let change = match &built {
             Some(built) => context.publish(built.archive).await?,
+            // Removes the segment from the layout, the set of segments and archives that lookups search. "retire.done" is a failpoint.
             None => context.change_layout("retire.done", "SELECT dedup.retire_v1($1) /* dedup: retire */", &[&segment.id]).await?,
         };
         Ok(Archived { segment: segment.id, built, change })
@@ -86,8 +94,10 @@ impl FrozenSegment {
         format!("dedup.t_out(({})::bigint, {column})", self.origin_ms)
     }
 
-    /// Finds the records' classes (combinations of expiry and flags), or returns `None` if no record is left. Postgres rounds their expiry,
-    /// because each key may have a window of its own.
+    /// Finds the records' classes (combinations of expiry and flags), or returns `None` if no record is left.
+    ///
+    /// An archive holds at most [`CLASSES_MAX`] classes, but every key may expire at a different time. The query therefore rounds expiry
+    /// times up before it groups them, more coarsely on each try, until the classes fit. `archived_key` must round them the same way.
     async fn plan(self, tx: &Transaction<'_>, mut rounding: ExpiryRounding) -> Result<Option<ArchivePlan>, TaskError> {
         let classes = loop {
             let (expires, first_seen, rows) = (rounding.sql(&self.time("expires")), self.time("first_seen"), self.live_rows());
@@ -133,6 +143,8 @@ impl FrozenSegment {
 
     fn archived_key(self, row: &Row, rounding: ExpiryRounding) -> Result<ArchivedKey, tokio_postgres::Error> {
         let time = |column: usize| row.try_get(column).map(|stored| decode_time(self.origin_ms, stored));
+        // A receipt identifies the inbox table in which a consumer recorded the key, in its own database. A completed claim no longer needs
+        // the hash of its request id, so the receipt reuses the column `request_hash`.
         let inbox = match row.try_get::<_, Option<i64>>(4)? {
             Some(receipt) => Some(InboxDetails { receipt: InboxReceipt(receipt), first_seen_ms: time(5)? }),
             None => None,

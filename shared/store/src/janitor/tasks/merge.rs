@@ -2,7 +2,8 @@
 //!
 //! A year of daily archives thus needs at most twelve, and each key is rewritten at most four times.
 //!
-//! An archive's level counts its merges. A tombstone marks a key in it as forgotten, and a class is a combination of expiry and flags.
+//! An archive's level counts its merges. A tombstone marks a key in it as forgotten (deleted by an operator). A class is a combination of
+//! expiry and flags that many keys share.
 
 use std::fmt;
 
@@ -19,8 +20,11 @@ use crate::janitor::layout::Change;
 /// Archives that become one.
 const FAN_IN: i32 = 4;
 
-/// Finds the oldest archives of the lowest level that has enough. `$2` is the horizon: records that expired after it must be kept, to
-/// detect conflicts with keys that another home accepted in this one's place.
+/// Finds the oldest archives of the lowest level that has enough. `$2` is `horizon_ms`, which lags the current time by up to a week.
+/// Records that expired after it must be kept, to detect a conflict: a key that another home also accepted, in this one's place.
+///
+/// The last condition protects those records. If one expired at `e`, its key may have been accepted again since, and a merge would keep
+/// only the newer record. So an archive waits if its newest key was first seen (`to_ms`) at or after any such `e`.
 ///
 /// A segment is the table partition that an archive was built from, and `parted` means that its tables still exist. A tombstone's `place`
 /// is a segment's id or an archive's negated id.
@@ -138,7 +142,7 @@ async fn open_inputs(tx: &Transaction<'_>, plan: &mut ArchivePlan) -> Result<Vec
         plan.level = plan.level.max(row.try_get::<_, i32>(1)? + 1);
         plan.from_ms = plan.from_ms.min(row.try_get(2)?);
         plan.to_ms = plan.to_ms.max(row.try_get(3)?);
-        // The mark tells `dedup.publish_v1` which tombstones the new archive does not need.
+        // The merge leaves these keys out. `dedup.publish_v1` copies only the unmarked tombstones, added meanwhile, to the new archive.
         let mark = "UPDATE dedup.tombstones SET seen_by = $2 WHERE place = -$1::int RETURNING digest /* dedup: merge */";
         let tombstones = tx.query(mark, &[&archive, &plan.archive]).await?;
         let forgotten = tombstones.iter().map(|row| row.try_get(0).map(|digest| ShortDigest::of(&Digest(digest))));
