@@ -53,7 +53,7 @@ string_enum! {
         /// Callers receive the real verdict.
         #[default]
         Enforce = "enforce",
-        /// Callers always receive `first`, along with the verdict that would have applied.
+        /// A dry run: callers always receive `first`, along with the verdict that would have applied.
         Observe = "observe",
     }
 }
@@ -157,9 +157,10 @@ pub struct TopicPolicy {
     /// Changes whenever anything in this home's copy changes. The home rejects requests that were prepared with another revision, and all
     /// requests while it is negative.
     pub revision: i64,
-    /// A counter that is part of every digest. Raising it forgets the whole topic at once.
+    /// A counter that is hashed with every key. An operator deletes (forgets) all keys of the topic by raising it, because no stored hash
+    /// matches afterwards.
     pub generation: i64,
-    /// The generation of each group. Groups whose generation was never raised are omitted.
+    /// The same counter for each group. Groups whose generation was never raised are omitted.
     pub groups: BTreeMap<String, i64>,
     /// How long keys are retained, unless the request sets a window.
     pub window: Window,
@@ -191,7 +192,7 @@ impl TopicPolicy {
         self.policies.routing(self.default_region.as_deref())
     }
 
-    /// Whether the home has closed the topic for a moment, to forget or delete it.
+    /// Whether the home rejects the topic's requests for a moment, while an operator deletes the topic or all its keys.
     pub fn is_closed(&self) -> bool {
         self.revision < 0
     }
@@ -215,9 +216,11 @@ impl TopicPolicy {
         DigestScope::new(secret, &self.topic, self.generation, group, self.group_generation(group))
     }
 
-    /// Returns a tag that changes when the whole topic or group is forgotten, so that a consumer can recognize outdated rows in its own
-    /// inbox table. It is 0 until that first happens, and then a 23-bit number. That number also depends on the secret, so rows from an
-    /// earlier installation count as forgotten too.
+    /// Returns a tag that changes when an operator deletes all keys of the topic or group. A consumer that also records keys in its own
+    /// database compares tags to recognize the rows of deleted keys.
+    ///
+    /// The tag is 0 until the first such deletion, and then a 23-bit number. Generations start again in a new installation, so the number
+    /// also depends on the secret. Otherwise, rows from an earlier installation could look current.
     pub fn generation_tag(&self, secret: &Secret, group: &Group<'_>) -> i64 {
         const MODULUS: i64 = (1 << 23) - 1;
         match self.generation + self.group_generation(group) {

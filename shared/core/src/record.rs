@@ -56,11 +56,12 @@ impl Outcome {
 /// One committed record. Times are milliseconds since 1970 on the home's clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The fence of the latest grant.
+    /// The fencing token of the latest grant.
     pub fence: Fence,
-    /// The hash of the granted request's id.
+    /// The hash of the granted request's id, which lets a retry of that request get the same grant.
     pub request: Option<RequestHash>,
-    /// Replaces `request` if the consumer that completed the key also records it in an inbox table of its own.
+    /// Identifies the table (the inbox) in which the consumer also recorded the key, in its own database. It is stored in place of
+    /// `request`, which a completed claim no longer needs, and so takes no extra space.
     pub inbox_receipt: Option<InboxReceipt>,
     /// The payload fingerprint of the granted request.
     pub fingerprint: Option<Fingerprint>,
@@ -107,7 +108,7 @@ impl Record {
         }
     }
 
-    /// Whether the claim was released under `on_failure: hold`.
+    /// Whether the claim was released as failed in a topic with `on_failure: hold`, which keeps the key in doubt instead of retrying it.
     pub fn is_held_failure(&self) -> bool {
         self.state == State::InDoubt && self.outcome == Outcome::Failed
     }

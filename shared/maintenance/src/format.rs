@@ -39,7 +39,7 @@ pub struct Header {
     /// The latest time at which an archived key was first seen. The line of such a key has only its archive's earliest time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archived_until_ms: Option<i64>,
-    /// The generation of each topic: a counter that is part of its digests, and rises when the whole topic is forgotten.
+    /// The generation of each topic: a counter that is hashed with its keys, and rises when an operator deletes (forgets) them all.
     pub generations: BTreeMap<String, i64>,
     /// The generations of forgotten groups, by topic.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -101,10 +101,11 @@ pub struct Line<'a> {
     pub row: Option<RecordRow>,
     #[serde(default)]
     pub has_result: bool,
-    /// The fingerprint (a keyed hash) of an archived record, which has no `row`. Only format 2 has it.
+    /// The hash of the payload of an archived record, which has no `row`. Only format 2 has it.
     #[serde(default)]
     pub fingerprint: i32,
-    /// The inbox receipt of an archived record in format 2, as 16 hexadecimal digits. If it is present, `first_seen_ms` is exact.
+    /// Identifies the table (the inbox) in which a consumer also recorded the key, as 16 hexadecimal digits. Only archived records in
+    /// format 2 have it. If it is present, `first_seen_ms` is exact.
     pub inbox_receipt: Option<Cow<'a, str>>,
 }
 

@@ -22,13 +22,16 @@ impl Machine {
         let states = old.transitions.keys().chain(&old.finals);
         let mut must_be_empty: BTreeSet<String> =
             states.filter(|state| !self.migrate.contains_key(*state) && is_removed_or_narrowed(state)).cloned().collect();
+        // A migration does not rewrite stored entities, so those in a state may still be stored under its earlier names.
         let migrated_into_empty: Vec<String> =
             old.migrate.iter().filter(|(_, now)| must_be_empty.contains(*now)).map(|(older, _)| older.clone()).collect();
         must_be_empty.extend(migrated_into_empty);
+        // These changes affect every entity, so the machine must have none.
         if self.order != old.order || self.order == Order::EventTime && self.rewrites_history(old) {
             let states = old.transitions.keys().chain(&old.finals).chain(old.migrate.keys());
             must_be_empty = states.cloned().collect();
         }
+        // An entry that maps a state to itself only permits this change, and is not kept.
         let removed = |(old, new): (&String, &String)| (old != new).then(|| (old.clone(), new.clone()));
         let mut migrate: BTreeMap<String, String> = self.migrate.iter().filter_map(removed).collect();
         for (older, now) in &old.migrate {

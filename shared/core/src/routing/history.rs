@@ -1,8 +1,8 @@
 //! Finds the part of a home's known history that its database lacks, as after a restore or failover.
 //!
 //! A home's progress is its [checkpoint](super::Position::checkpoint), a counter that rises while it grants keys (returns `first`), and is
-//! unrelated to Postgres's checkpoints. Its epoch is a number that `dedup recover` raises, so that no fence repeats. The known history is
-//! in the ownership map (`map.rs`), of which every home stores a copy.
+//! unrelated to Postgres's checkpoints. Its epoch is a number that `dedup recover` raises, so that no fencing token repeats. The known
+//! history is in the ownership map (`map.rs`), of which every home stores a copy.
 
 use std::fmt;
 
@@ -79,8 +79,8 @@ impl fmt::Display for Loss {
 impl HomeState {
     /// Returns the period whose keys this database lacks according to `map`. It ends with the last known checkpoint.
     ///
-    /// No run covers the period if the home was in another database, or ran an older release. `until_ms` is then 0, and the period starts
-    /// at `complete_until_ms`, up to which the database is known to be complete.
+    /// The runs may not show when a loss ended, as when the home was in another database or ran an older release. `until_ms` is then 0, and
+    /// the period starts at `complete_until_ms`, up to which the database is known to be complete.
     pub fn missing_period(&self, map: &OwnershipMap, complete_until_ms: i64) -> Option<Loss> {
         let known = map.position_of(&self.name)?;
         // Runs of earlier epochs are skipped: `dedup recover` raises the epoch, and with that the operator accepts their loss.
@@ -89,8 +89,9 @@ impl HomeState {
         let is_covered_by_runs = runs().any(|run| run.epoch == known.epoch && run.checkpoint >= known.checkpoint);
         let open_ended_loss = Loss { from_ms: complete_until_ms, until_ms: 0 };
         let uncovered_loss = (!is_covered_by_runs && self.has_lost_commits(map)).then_some(open_ended_loss);
-        // `missing_part` ignores a run's first checkpoint, but keys granted by direct SQL calls may precede it. Any missing checkpoint
-        // therefore counts, unless another server has continued the home, because that may be a copy that never served a request.
+        // `missing_part` ignores a run's first checkpoint, but an application that calls the SQL functions directly may have been granted
+        // keys before it. So if nothing else is missing, even that checkpoint counts as a loss. The exception is when another server has
+        // continued the home: it may be a copy that was started and never served a request.
         let first_checkpoint_loss = (self.position.lost_checkpoints(known) > 0 && self.successor(map).is_none()).then_some(open_ended_loss);
         runs()
             .filter_map(|run| self.missing_part(run, complete_until_ms))
@@ -102,11 +103,14 @@ impl HomeState {
     /// Returns the part of a known run that this database's own runs do not cover.
     fn missing_part(&self, run: &Run, complete_until_ms: i64) -> Option<Loss> {
         let (is_missing, from_ms) = match self.runs.iter().rfind(|own| own.opened_ms <= run.opened_ms) {
+            // The database has this run, but perhaps not its end.
             Some(own) if own.opened_ms == run.opened_ms => (run.checkpoint > own.checkpoint, own.checkpoint_ms),
+            // The database lacks this run. Compare with its progress at the end of its previous run, or else before all of its runs.
             earlier => {
                 let before_all =
                     self.runs.first().map_or((self.position.checkpoint, complete_until_ms), |own| (own.first_checkpoint, own.since_ms));
                 let (checkpoint, checkpoint_ms) = earlier.map_or(before_all, |own| (own.checkpoint, own.checkpoint_ms));
+                // A restart alone adds one checkpoint. Keys are missing only if the run advanced further, or began after a larger gap.
                 (run.checkpoint > run.first_checkpoint || run.first_checkpoint > checkpoint + 1, checkpoint_ms.min(run.since_ms))
             }
         };

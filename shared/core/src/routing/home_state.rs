@@ -19,15 +19,16 @@ pub struct HomeState {
     pub name: String,
     /// The prefixes whose keys the home holds, according to this database.
     pub ownership: Ownership,
-    /// The prefixes that the home had when it was upgraded from a release without an ownership map.
+    /// The prefixes that the home had when it was upgraded from a release without an ownership map. Such a release dropped the rows of
+    /// `dedup.moves` when it imported an export, so a missing row does not prove that one of these prefixes missed a move.
     pub inherited: Vec<String>,
     /// The moves in which it takes or took part.
     pub moves: Vec<RecordedMove>,
     /// How far this database has come in the home's history.
     pub position: Position,
-    /// Whether the home has issued fences or ids since its progress counter, the [checkpoint](Position::checkpoint), last rose.
+    /// Whether the home has issued fencing tokens or ids since its progress counter, the [checkpoint](Position::checkpoint), last rose.
     pub has_new_grants: bool,
-    /// Whether the server has started since that checkpoint. A restored one has, and a promoted standby has not.
+    /// Whether Postgres has started since that checkpoint. A restore from a backup starts it, and the promotion of a standby does not.
     pub is_restarted: bool,
     /// In a database that replaces another one and has not served yet: the position of the imported export.
     /// It is zero until that import has ended.
@@ -130,6 +131,7 @@ impl HomeState {
         self.moves.iter().filter(|recorded| recorded.is_switched()).for_each(|recorded| map.add_move(&recorded.details));
         for prefix in &self.ownership.prefixes {
             if let (None, Some(homes)) = (map.homes_of(prefix), self.ownership.homes_of(prefix, &self.name)) {
+                // If two homes list a prefix, the earlier one keeps it, so a prefix from before the upgrade gets the time 0.
                 map.add_initial_homes(prefix, &homes, 1, if self.inherited.contains(prefix) { 0 } else { self.now_ms });
             }
         }
@@ -150,7 +152,7 @@ impl HomeState {
         let is_outdated = |(prefix, homes): &(&str, &[String])| {
             let lists = |prefixes: &[String]| prefixes.iter().any(|own| own == prefix);
             let holds_other_keys = lists(&self.ownership.prefixes) && self.ownership.homes_of(prefix, &self.name).as_deref() != Some(homes);
-            // Earlier versions dropped the record of a move when they imported an export.
+            // For an `inherited` prefix, the row of the move may have been dropped.
             let missed_move = !lists(&self.inherited) && map.last_move(prefix).is_some_and(|moved| !self.has_switched(moved));
             holds_other_keys || missed_move && homes.contains(&self.name)
         };
@@ -164,7 +166,9 @@ impl HomeState {
             return Some(Suspension::UnfinishedImport);
         }
         let known = map.position_of(&self.name)?;
+        // `is_behind` tolerates the few checkpoints that a failover may lose. After a restart, any loss counts as a restore.
         let is_restored = self.is_restarted && self.position.lost_checkpoints(known) > 0;
+        // `created_ms` identifies a database. A new one that has imported the known one's export is judged by that export's position.
         match self.imported.filter(|_| known.created_ms != self.position.created_ms) {
             Some(exported) => exported.is_behind(known).then_some(Suspension::StaleExport),
             None if !is_restored && !self.position.is_behind(known) => None,
@@ -194,7 +198,8 @@ impl HomeState {
         recorded.chain(dropped.map(|moved| RecordedMove::switched(moved, &self.name))).collect()
     }
 
-    /// Returns the switched move of which this home has received everything, but whose keys it does not serve yet.
+    /// Returns a move that has switched, if this home is a target that has received all its changes but does not serve the prefix yet. A
+    /// move's `position` is a random label of the last changes sent, and is unrelated to [`Position`].
     pub fn completed_copy<'m>(&self, map: &'m OwnershipMap) -> Option<&'m PrefixMove> {
         let incoming = &self.moves.iter().find(|recorded| recorded.state == "receiving")?.details;
         let moved = map.last_move(&incoming.prefix)?;

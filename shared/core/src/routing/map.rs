@@ -63,13 +63,13 @@ pub struct PrefixMove {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Position {
-    /// A counter that forms the high bits of the home's fences, so that none repeats. A recovery, a move or `dedup raise-epoch` raises it.
+    /// The high bits of the home's fencing tokens. A recovery, a move or `dedup raise-epoch` raises it, so that no token repeats.
     pub epoch: i32,
     /// When the database was created, which distinguishes databases that have the same home name.
     pub created_ms: i64,
-    /// The Postgres timeline, which is the second part of the home's fences.
+    /// The Postgres timeline, which rises with each promotion. It follows the epoch in a fencing token.
     pub timeline: i32,
-    /// A counter that rises about once a second while the home issues fences or ids. It is unrelated to Postgres's checkpoints.
+    /// A counter that rises about once a second while the home issues fencing tokens or ids. It is unrelated to Postgres's checkpoints.
     pub checkpoint: i64,
 }
 
@@ -84,7 +84,7 @@ impl Position {
         if self.epoch == known.epoch { known.checkpoint - self.checkpoint } else { 0 }
     }
 
-    /// Whether a home at this position would reissue fences from before `known`, or has lost more than a failover explains.
+    /// Whether a home at this position could repeat fencing tokens, is another database, or has lost more than a failover explains.
     pub(super) fn is_behind(self, known: Self) -> bool {
         self.rank() < known.rank()
             || self.epoch == known.epoch && self.created_ms != known.created_ms
@@ -119,6 +119,8 @@ impl OwnershipMap {
         }
     }
 
+    /// Records a move. Of two records of one move, the source's wins, because only it has an `epoch`. The other fields break ties, so that
+    /// the order of merging does not matter.
     pub(super) fn add_move(&mut self, new: &PrefixMove) {
         let rank = |moved: &PrefixMove| (moved.epoch, moved.run, moved.position, Reverse(moved.touched_ms));
         match self.moves.binary_search_by(|old| (&old.prefix, &old.source).cmp(&(&new.prefix, &new.source))) {
@@ -185,6 +187,7 @@ impl OwnershipMap {
     /// Returns the move that gave a prefix its current homes.
     pub fn last_move(&self, prefix: &str) -> Option<&PrefixMove> {
         let moves = || self.moves.iter().filter(|moved| moved.prefix == prefix);
+        // Only a prefix's sole home can hand it over, so a move is outdated if its only target is the source of another move.
         let is_last = |moved: &&PrefixMove| !moves().any(|next| moved.homes == [next.source.as_str()]);
         moves().filter(is_last).max_by_key(|moved| moved.touched_ms)
     }

@@ -43,9 +43,12 @@ impl HomeTable {
             let configured = self.names(route);
             let holds_keys = match recorded.homes_of(&route.prefix, name) {
                 _ if !is_source && !is_shard => false,
+                // No move is configured, or it has switched.
                 Some(homes) if homes == configured => is_shard,
+                // The source keeps the whole prefix until the switch.
                 Some(homes) if is_source && homes == [name.as_str()] => true,
                 Some(recorded) => return Err(ShardMismatch { prefix: route.prefix.clone(), recorded, configured }),
+                // A target gets a moving prefix only from `dedup reshard`.
                 None if source.is_some() => is_source,
                 None => {
                     wanted.shards.extend((configured.len() > 1).then(|| (route.prefix.clone(), configured)));
@@ -54,7 +57,8 @@ impl HomeTable {
             };
             wanted.prefixes.extend(holds_keys.then(|| route.prefix.clone()));
         }
-        // The SQL functions generate ids and keys with the home's first prefix. The recorded order stays, so sharding does not change it.
+        // The SQL functions generate ids and keys with the home's first prefix, so sharding must not change which one is first. A sharded
+        // prefix is not listed in `prefixes` and comes last in `routes`, so a home that has one keeps the recorded order.
         let is_listed = |prefix: &String| self.get(home).prefixes.contains(prefix);
         if !wanted.prefixes.iter().all(is_listed) {
             wanted.prefixes.sort_by_key(|prefix| recorded.prefixes.iter().position(|old| old == prefix).unwrap_or(usize::MAX));

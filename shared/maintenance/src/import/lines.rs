@@ -48,8 +48,9 @@ pub struct RestoreSettings {
     pub is_same_home: bool,
     /// `--into cold` was given: completed records go into an archive, the compact form of old keys, which drops their request ids.
     pub archives_done: bool,
-    /// Records that expired after this home time are still imported. Another home may have granted the same key during a partition, and not
-    /// have reported that yet.
+    /// A key that is bound for the archive is skipped if it had expired by this time, on the home's clock. The time can lag the clock,
+    /// because another home may have accepted the same key during a network partition. When that home reports it, the expired record is
+    /// needed to detect the duplicate.
     pub drop_horizon_ms: i64,
 }
 
@@ -72,8 +73,8 @@ pub struct ExportParser {
 
 impl Parser for ExportParser {
     fn parse(&mut self, mut file: Bytes, from: u64, tier: Tier, send: &mut dyn FnMut(Chunk) -> bool) -> anyhow::Result<()> {
-        // A restore ends by removing earlier imports' rows that it has not seen. A resumed one therefore reads the whole file again, and
-        // skips only the keys that it has already stored for the archive.
+        // `from` is where an interrupted import stopped. A restore ends by deleting the rows of earlier imports that it has not written
+        // again, so a resumed one must read the whole file. Before `stored_until`, it skips only the keys, which are already stored.
         let (from, stored_until) = if self.restore.is_some() { (0, from) } else { (from, 0) };
         self.number = count_lines(&mut file, from)?;
         self.end_line = Some(self.expected_lines).filter(|end| self.number >= *end);
@@ -217,9 +218,11 @@ impl ExportParser {
             _ => bail!("a record must have either topic, group and key, or only a digest"),
         };
         ensure!(line.expires_ms == FOREVER_MS || line.expires_ms <= MS_MAX, "expires_ms is too large; use \"forever\" for no expiry");
+        // A restore puts the whole row back into `dedup.claims`, unless `--into cold` was given.
         if let Some(row) = line.row.filter(|_| self.restore.as_ref().is_some_and(|restore| !restore.archives_done)) {
             return Ok(ParsedLine::Row { table: "claims".to_owned(), row: serde_json::to_string(&row)? });
         }
+        // Results are table rows, which only a restore imports.
         let has_result = line.has_result && self.restore.is_some();
         ensure!((0..=MS_MAX).contains(&line.first_seen_ms), "first_seen_ms is out of range; it must be in milliseconds since 1970");
         if line.expires_ms <= self.restore.as_ref().map_or(self.home_ms, |restore| restore.drop_horizon_ms) {

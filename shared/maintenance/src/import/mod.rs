@@ -90,17 +90,18 @@ impl Import<'_> {
         dependencies.verify(self.home).await.map(|()| summary)
     }
 
-    /// Imports an export. If it has the home's full state and the same secret, that is a restore.
+    /// Imports an export. If it has a home's full state and the same secret, that is a restore, which also imports topics and table rows.
     pub async fn export(mut self, key_hasher: KeyHasher) -> anyhow::Result<Summary> {
         let (header, end) = &self.input.header_and_end().with_context(|| self.input.name.clone())?;
         let source = header.source.as_ref().filter(|_| checks::is_restorable(header, self.home.connection.secret_id()));
         let mut parser = self.validate_export(header, end, source, key_hasher).await?;
-        // Files from releases up to 0.3.0 have no `archived_until_ms`.
+        // The new archive must record when its newest key was first seen, and the lines of archived keys (`short_digests`) do not say.
+        // Files from releases up to 0.3.0 have no `archived_until_ms` either, so the time of the export is the upper bound.
         let seen_until_ms = header.archived_until_ms.or((end.short_digests > 0).then_some(header.exported_at_ms));
         let mut key_source = KeySource { seen_until_ms, restore: None };
-        // With an export of the same home and deployment, this database replaces the exported one and takes over its ownership map (the
-        // record of each prefix's homes). A copy made by `dedup recover --as-copy` is another deployment, whose map would make the
-        // original's homes reject requests.
+        // With an export of the same home and deployment, this database replaces the exported one. It takes over its ownership map, the
+        // record of each home's prefixes and progress. A copy made by `dedup recover --as-copy` is another deployment: its progress would
+        // make the original's homes look outdated, and they would reject requests.
         let deployment = self.home.deployment().await?;
         let is_same_deployment = |source: &&SourceHome| *source.deployment.as_ref().unwrap_or(&header.secret_id) == deployment;
         let replaced = source.filter(|_| header.home == self.home.name).filter(is_same_deployment);
@@ -132,7 +133,8 @@ impl Import<'_> {
         Ok(summary)
     }
 
-    /// Validates an export against the topics that the import would leave, and writes nothing.
+    /// Validates an export, and writes nothing. `source` is set for a restore, which is validated against the topics that the home would
+    /// have afterwards. A dry run of `restore::begin` returns these.
     async fn validate_export(
         &mut self,
         header: &Header,
@@ -154,6 +156,7 @@ impl Import<'_> {
         let restore_settings =
             source.map(|_| RestoreSettings { tables, is_same_home, archives_done: self.tier == Some(Tier::Cold), drop_horizon_ms });
         let parser = ExportParser::new(end, key_hasher, self.home.connection.times().await?.now_ms, is_warm, restore_settings);
+        // Keys for an archive take effect only at the end, so a file with nothing else needs no separate pass over its lines.
         if !(is_warm || source.is_some() || end.entities > 0) {
             return Ok(parser);
         }

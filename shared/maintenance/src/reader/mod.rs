@@ -42,8 +42,8 @@ pub struct ReadScope {
 }
 
 impl ReadScope {
-    /// Whether the whole home is read, which includes entities, the other tables, and recently expired records. Those records may still
-    /// conflict with a `first` verdict that another home gave in this one's place and has not reported yet.
+    /// Whether the whole home is read, which includes entities, the other tables, and recently expired records. Another home may have
+    /// accepted the same key while this one was unreachable. When it reports that, the expired record is needed to detect the duplicate.
     pub fn is_full(&self) -> bool {
         self.topic.is_none()
     }
@@ -54,7 +54,7 @@ impl ReadScope {
 pub struct SourceHome {
     /// Identifies its database.
     pub id: Uuid,
-    /// The highest epoch of its fences: their high bits, which rise after a restore.
+    /// The highest value in the high bits of its fencing tokens. A home that imports its records must issue higher ones.
     pub epoch: i32,
     /// A JSON array of its topics and machines.
     pub topics: Box<RawValue>,
@@ -93,7 +93,8 @@ struct Snapshot<'a> {
     tx: Transaction<'a>,
     scope: &'a ReadScope,
     at_ms: i64,
-    /// Records that had expired by this time are omitted.
+    /// Records that had expired by this time are omitted, except open claims. For one topic, it is `at_ms`. For the whole home it can be
+    /// earlier; see [`ReadScope::is_full`].
     horizon_ms: i64,
     segments: Vec<Segment>,
     /// The segments that still have a table of results.
@@ -150,8 +151,8 @@ impl<'a> Snapshot<'a> {
         Ok(())
     }
 
-    /// Sends all pages in the order in which writers must apply them. The log of forgotten keys precedes the records, because importing a
-    /// record can append to it. Results precede them too, so that no record is visible without its result.
+    /// Sends all pages in the order in which writers must apply them. The log of keys that operators have deleted (`forget_log`) precedes
+    /// the records, because importing a record can append to it. Results precede them too, so that no record is visible without its result.
     async fn read_all(&self, sink: &mut impl PageSink) -> Result<(), Error> {
         let sql = "SELECT max(to_ms) FROM dedup.archives WHERE state = 'live' /* dedup: export */";
         let archived_until_ms = self.tx.query_one(sql, &[]).await?.try_get(0)?;

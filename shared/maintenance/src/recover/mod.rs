@@ -1,8 +1,8 @@
 //! `dedup recover`: brings a home back into service after its database was restored from a backup.
 //!
 //! A recovery repairs the schema, and copies back the records that `dedup reshard` has moved to this home since the backup (a refill). It
-//! then raises the home's epoch, which forms the high bits of its fences, so that no fence repeats. An outdated home stays suspended
-//! (rejects requests) until the last step, so an interrupted recovery can be repeated.
+//! then raises the home's epoch, the high bits of its fencing tokens, so that no token repeats. An outdated home stays suspended (rejects
+//! requests) until the last step, so an interrupted recovery can be repeated.
 //!
 //! The ownership map (`OwnershipMap`) has each prefix's homes and each home's progress. A `Survey` reads it from all reachable homes.
 
@@ -25,7 +25,8 @@ use crate::{Error, Session, check_hosts, reshard};
 
 /// Running instances reconnect within this time, and report what they know of the home.
 const INSTANCES_RECONNECT: Duration = Duration::from_secs(3);
-/// When `dedup reshard` hands a prefix over (the cutover), the new homes get an epoch this far above that of the old home.
+/// When a move switches a prefix to its new homes, these get an epoch this far above that of the old home. It must equal the sum of the
+/// steps in `admin/move_target.sql`.
 const CUTOVER_EPOCH_STEP: i32 = 3;
 
 /// One recovery.
@@ -64,6 +65,8 @@ impl Recovery<'_> {
         self.home.lock_exclusively().await?;
         let may_have_accepted_twice = self.repair_schema().await?;
         let survey = self.survey().await?;
+        // Take over topic changes from the other homes first. An operator may have deleted all keys of a topic since the backup, and if
+        // this home learned that only after it resumed, it would also lose the keys that it had accepted meanwhile.
         for (_, topics) in survey.topics().await.map_err(Error::Refused)?.iter().filter(|(name, _)| *name != self.home.name) {
             self.home.query_with_lock_retry("SELECT dedup.recover_topics_v1($1) /* dedup: recover */", &[topics]).await?;
         }
@@ -76,7 +79,7 @@ impl Recovery<'_> {
         }
         let refilled_until = refilled_until.into_iter().min();
         let lost_from_ms = refilled_until.or(own.lost_from_ms);
-        // Copying records back narrows the period of lost keys, but only for the prefix that was moved.
+        // A refill restores one prefix's keys up to `refilled_until`. It replaces the recorded loss only if the home has no other prefix.
         let is_refilled = |prefix: &String| missed.iter().any(|moved| moved.prefix == *prefix);
         let remaining = own.loss.filter(|_| missed.is_empty() || !own.state.ownership.prefixes.iter().all(is_refilled));
         let after_refill = refilled_until.map(|from_ms| Loss { from_ms, until_ms: own.state.now_ms });
@@ -94,7 +97,7 @@ impl Recovery<'_> {
         Ok(Recovered { epoch, has_new_epoch, loss })
     }
 
-    /// Repairs the schema. Returns whether a fault has let the home accept a key twice, or could make it repeat a fence.
+    /// Repairs the schema. Returns whether a fault has let the home accept a key twice, or could make it repeat a fencing token.
     async fn repair_schema(&self) -> Result<bool, Error> {
         let sql = "SELECT EXISTS (SELECT FROM dedup.schema_faults(false) WHERE kind = 'sequence value') /* dedup: recover */";
         let was_counter_behind: bool = self.home.scalar(sql, &[]).await?;
@@ -142,7 +145,8 @@ impl Recovery<'_> {
     async fn resume(&self, own: &StoredState, missed: &[&PrefixMove], lost_from_ms: Option<i64>) -> Result<i32, Error> {
         let map = &own.state.map;
         let row = |moved: &&PrefixMove| RecordedMove::switched(moved, &self.home.name);
-        // The epoch that the home got at a cutover may not have reached any other home.
+        // The new epoch must exceed the one that the home got in a missed move. No other home may know that one, so it is derived from the
+        // epochs of the move's old home and of its other new homes.
         let cutover_epochs = missed.iter().filter_map(|moved| Some(moved.epoch? + CUTOVER_EPOCH_STEP));
         let other_target_epochs = missed.iter().flat_map(|moved| &moved.homes).filter_map(|home| Some(map.position_of(home)?.epoch));
         let highest_epoch = cutover_epochs.chain(other_target_epochs).max();

@@ -12,7 +12,7 @@ use tokio_postgres::Client;
 use super::{copy, original};
 use crate::Error;
 
-/// A recovery raises the home's epoch, the high 8 bits of its fences, so that no fence repeats.
+/// A recovery raises the home's epoch, the high 8 bits of its fences (fencing tokens), so that no fence repeats.
 const EPOCH_MAX: i32 = 255;
 
 /// What a recovery knows about lost keys.
@@ -34,9 +34,9 @@ impl LossReport {
         }
         // A `Run` is the time during which one Postgres process served the home, so a second run in one epoch means a restart.
         let runs = own.state.runs.iter().filter(|run| run.epoch == own.state.position.epoch);
-        // A witness is another home that has been running since before this one restarted (`opened_with_ms`), and so would know of lost
-        // progress. A home that has restarted as well may have been restored together with this one. `is_reopened` means that a home has
-        // not served since its restart.
+        // A witness is another home that would know of any progress that this one has lost. It must have been running since this home's
+        // last recorded progress before the restart (`opened_with_ms`), or else both may have been restored together. `is_reopened` means
+        // that a home has restarted and not served since, so its `runs` do not show that restart yet.
         let is_witness = |other: &StoredState| {
             other.state.name != own.state.name
                 && !other.is_reopened
@@ -138,7 +138,8 @@ impl RecoveryPlan {
 }
 
 /// Whether the home has lost nothing and cannot repeat a fence, so that a recovery can keep its epoch and its caches. After any restart in
-/// this epoch, a fence could repeat: the restart may have been a restore that lost only the last second, which no other home knows of.
+/// this epoch, a fence could repeat: the restart may have been a restore that lost only the last second, which no other home knows of. A
+/// `timeline` of 0 means that the home cannot issue fences, as after `pg_upgrade`.
 pub(super) fn is_intact(own: &StoredState, survey: &Survey) -> bool {
     let state = &own.state;
     matches!(LossReport::of(own, survey), LossReport::None)

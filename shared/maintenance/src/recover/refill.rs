@@ -10,12 +10,13 @@ use super::Recovery;
 use crate::Error;
 use crate::copy::{Purpose, copy};
 
-/// Returns the time up to which a home has the source's records. `moved.touched_ms` is when the prefix was handed over (switched), and
-/// `home.checkpoint_ms` is when the home last recorded its progress.
+/// Returns the time up to which a home has the source's records. `moved.touched_ms`, the time of the switch to the new homes, means that it
+/// has them all. `lost_from_ms` is the start of a loss in that home, and `checkpoint_ms` is when it last recorded its progress.
 fn complete_until_ms(home: &StoredState, moved: &PrefixMove) -> i64 {
     if home.state.has_switched(moved) {
         moved.touched_ms.min(home.lost_from_ms.unwrap_or(i64::MAX))
     } else if home.state.name == moved.source {
+        // The source was itself restored to before the switch, so it must not count as complete.
         (moved.touched_ms - 1).min(home.checkpoint_ms)
     } else {
         0

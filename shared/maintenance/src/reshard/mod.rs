@@ -22,7 +22,7 @@ use crate::{Error, Session, check_hosts};
 
 /// The keys that one transaction of the clean-up reads.
 const CLEAN_UP_DIGESTS: i32 = 1_000;
-/// How long to try locking the tables to create their triggers, and to drop them.
+/// How long to try locking the source's tables to create the triggers that log its changes, and to drop them.
 const TRIGGERS_ON_WITHIN: Duration = Duration::from_secs(30);
 const TRIGGERS_OFF_WITHIN: Duration = Duration::from_secs(3);
 const TRIGGER_PAUSE: Duration = Duration::from_millis(250);
@@ -69,6 +69,8 @@ struct MoveRow {
     state: String,
     homes: Vec<String>,
     position: Option<Uuid>,
+    /// In a target: the position before `position`. Targets commit a batch before the source does, so an interruption can leave them one
+    /// batch ahead. The source then sends those changes again.
     previous_position: Option<Uuid>,
 }
 
@@ -196,7 +198,7 @@ impl Reshard {
         self.source.client().execute(sql, &[&self.prefix, &self.source.name]).await?;
         for target in &self.targets {
             let name = &target.name;
-            // An empty home may only look new because it was restored.
+            // A target may look unused only because it was restored from a backup older than its keys.
             let state = target.home_state().await?;
             if let Some(why) = state.outdated_prefix(&state.map) {
                 return Err(Error::Refused(why.message(name)));

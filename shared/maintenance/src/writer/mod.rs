@@ -47,7 +47,7 @@ pub struct KeyRecord {
 }
 
 impl KeyRecord {
-    /// Raises the latest expiry that is recorded for the key's topic.
+    /// Raises the latest expiry that is recorded for the key's topic. The home uses it to tell whether the topic still has keys.
     fn update_latest_expiry(&self, used_until_ms: &mut BTreeMap<i32, i64>) {
         if let Some(topic) = self.topic {
             let until_ms = used_until_ms.entry(topic).or_insert(i64::MIN);

@@ -105,12 +105,12 @@ impl Staging {
     pub async fn finish(mut self, home: &mut Session, key_source: KeySource) -> Result<u64, Error> {
         self.store_run(home).await?;
         let (builder, mut rounding) = (home.connection.archive_builder(), home.connection.times().await?);
-        // The archive omits keys that had expired by `horizon_ms`. Only a restore keeps expired keys, because another home may still
-        // deliver a conflicting claim for them.
+        // The archive omits keys that had expired by `horizon_ms`. Only a restore keeps recently expired keys: another home may have
+        // accepted the same key during a network partition, and when it reports that, the expired key reveals the duplicate.
         rounding.horizon_ms = match key_source.restore {
             None => rounding.now_ms,
-            // In a new home, `horizon_ms` is a week back. The export's earliest expiry is usually later, and a later cutoff lets expiry
-            // times be rounded more finely.
+            // The home's own cutoff is up to a week back. Raising it to just before the export's earliest expiry omits no further key, and
+            // lets expiry times be rounded more finely.
             Some(_) => (self.summary.earliest_expiry_ms - 1).clamp(rounding.horizon_ms.min(rounding.now_ms), rounding.now_ms),
         };
         let tx = home.connection.client.transaction().await?;
@@ -195,6 +195,7 @@ impl<'a> SortedKeyReader<'a> {
             }
             // The stable sort merges the pages, which are sorted already.
             self.pending.sort_by_key(StagedKey::order);
+            // No unread page starts before the last one read, so the keys up to that page's first key are in their final order.
             let complete = self.pending.partition_point(|key| last_first.is_none_or(|first| key.order() <= first));
             let keys: Vec<_> = self.pending.drain(..complete).filter_map(|key| key.archived(self.rounding)).collect();
             if !keys.is_empty() || pages.is_empty() {
