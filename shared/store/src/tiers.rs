@@ -24,7 +24,8 @@ pub struct Tiers {
 /// The current state of a home, which its cache entries are validated against.
 pub struct Validity<'a> {
     home: &'a Home,
-    /// The home's cache id and incarnation (a number that rises with a failover or restore). `None` before the first connection.
+    /// What a valid entry has: a hash that identifies the home's database and server process, and a number that rises with each failover or
+    /// restore (the incarnation). `None` before the first connection.
     identity: Option<(Uuid, i32)>,
     /// An upper bound of the home's time, so that an entry near its expiry is a miss.
     now_ms: i64,

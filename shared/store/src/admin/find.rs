@@ -75,6 +75,7 @@ impl Admin {
             let is_last = Instant::now() >= last_attempt;
             let (known, incomplete) = self.known_groups([topic].into_iter(), deadline).await;
             let mut known: Vec<String> = known.into_iter().map(|(_, group)| group.as_str().to_owned()).collect();
+            // `policy.groups` lists the groups whose keys an operator has deleted in bulk. A full list of known groups may lack this one.
             let was_forgotten = self.topics.known(topic).is_some_and(|policy| policy.groups.contains_key(group));
             if was_forgotten || known.len() >= GROUPS_SAVED_MAX || known.iter().any(|other| other == group) {
                 return Ok(());

@@ -1,8 +1,8 @@
 //! Forgets a key (removes its record, so that it is `first` again) in all homes and caches, and reports which regions have applied that.
 //!
-//! Besides the key's own home, two kinds of home may have its record: a fallback home, which decides while the own home is unreachable or
-//! remote, and a home to which `dedup reshard` has copied it (a move). A record is stored under its digest, a hash of the key. The key's
-//! home lists each forget in its forget log, which instances follow to invalidate their caches.
+//! Two other kinds of home may have the key's record: a fallback home, which accepts keys while their own home is unreachable or remote and
+//! delivers them to it later, and a home to which `dedup reshard` has copied the record. A record is stored under its digest, a hash of the
+//! key. The key's home lists each forgotten key in its forget log, which instances follow to invalidate their caches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use crate::rejection::{Applied, Rejection, RejectionKind};
 use crate::tools::timeouts::longer_in_tests;
 use crate::topics::retry::home_topic;
 
-/// How long a forget waits for fallback homes in other regions, and for homes with copies from a move.
+/// How long a forget waits for fallback homes in other regions, and for homes with copies from a reshard.
 const OTHER_REGIONS_WAIT: Duration = Duration::from_millis(500);
 const COPIES_WAIT: Duration = Duration::from_millis(300);
 const DELIVERY_POLL: Duration = Duration::from_millis(30);
@@ -46,7 +46,8 @@ impl Admin {
             false => self.fallbacks.possible_holders(home, action.topic),
         };
         let mut fences = BTreeMap::from([(home.id, action.fence)]);
-        // Each home has its own fence for the key, and none may forget it if another one would refuse.
+        // Check all homes first, so that none forgets the key if another one would refuse. Each home has its own fence (fencing token) for
+        // the key. If the operator's fence matches in any of them, each home is passed the fence that it has just returned.
         if dry_run || !fallbacks.is_empty() {
             let previews = self.preview_forget(key, &fallbacks, action, deadline).await?;
             let outcome = expected_outcome(&previews, action);
@@ -62,6 +63,7 @@ impl Admin {
             let Ok(policy) = home_topic(homes, fallback, action.topic).await else { return Ok(ForgetOutcome::Absent) };
             forget_foreign_key(fallback, policy.scope(&self.tiers.secret, action.group).digest(key), &action_in(*id), within).await
         };
+        // Fallback homes go first. Otherwise one could deliver its record to the key's home after the forget, and bring the key back.
         let elsewhere = join_all(fallbacks.iter().map(in_fallback)).await;
         let is_removed_elsewhere = elsewhere.contains(&Ok(ForgetOutcome::Removed));
         // If a fallback home has forgotten the key, a failure leaves the forget partly applied.
@@ -130,7 +132,7 @@ impl Admin {
             .await;
     }
 
-    /// Returns the other homes of each move that this home took part in.
+    /// Returns the other homes of every reshard in which `own` was the source or a target. `Fence(0)` selects reshards of any age.
     pub(super) fn homes_with_copies(&self, own: HomeId) -> BTreeSet<HomeId> {
         let homes = &self.tiers.homes;
         let moves = homes.iter().map(|source| [homes.successors(source.id, Fence(0), None), vec![source.id]].concat());
@@ -183,7 +185,7 @@ async fn forget_at_home(
     Ok((outcome, pos))
 }
 
-/// Forgets a key that `home` does not own. It waits while `home` is delivering the key's grant to the owning home.
+/// Forgets a key that `home` does not own. It waits while `home` is delivering the key's record to the key's own home.
 async fn forget_foreign_key(home: &Home, digest: Digest, action: &AdminAction<'_>, deadline: Instant) -> Result<ForgetOutcome, Rejection> {
     let sql = "SELECT dedup.journal_forget_v1($1, $2, $3, $4, $5, $6, $7, $8, $9) /* dedup: forget in journal */";
     let (topic, group, fence) = (action.topic.as_str(), action.group.as_str(), action.fence.map(|fence| fence.0));

@@ -1,4 +1,6 @@
-//! Reads when operators last forgot keys.
+//! Reads when an operator last forgot a key: deleted it, so that it is `first` again.
+//!
+//! A client that also records processed keys in its own database ignores its rows from before that time.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -11,7 +13,7 @@ use crate::rejection::Rejection;
 use crate::topics::retry::home_topic;
 
 impl Admin {
-    /// Returns, for each key, the home's time in milliseconds of the latest forget that named the key or its time range.
+    /// Returns when each key was last forgotten, singly or as part of a time range, in milliseconds on its home's clock.
     ///
     /// Fails if any of the keys' homes does. No other home can respond in its place, because it does not see every forget.
     pub async fn last_forgotten(

@@ -52,8 +52,9 @@ pub async fn call<W: Operation>(
         home.link.connections.done(&connection, false);
         return handle_error(home, entries, &error, unfinished);
     }
-    // The home's id changes when `dedup reshard` moves keys away, and the home rejects calls with the old id. The id is read before the
-    // check that the callers still wait, so that a request that was routed before the move is not sent with the new id.
+    // `dedup reshard` gives the home a new id when it moves keys away, so that the home rejects requests that were routed before. This
+    // instance adopts the new id only after those requests have ended. Read the id first and drop ended requests second, or one of them
+    // could be sent with the new id.
     let server = home.server.verified();
     let abandoned: Entries<W> = entries.extract_if(.., |entry| !entry.leader.job.sending(entry.leader.index)).collect();
     home.backlog.remove(abandoned.len());
@@ -134,9 +135,10 @@ async fn sabotaged<T>(connection: &Connection, call: impl Future<Output = T>) ->
     call.await
 }
 
-/// Updates the home's health, and remembers one write, with which a later failover or restore is checked for data loss. Such an event
-/// raises `incarnation`.
+/// Updates the home's health, and remembers one committed write, whose absence after a failover or restore would reveal data loss.
+/// `incarnation` is a number that rises with each failover or restore.
 fn record_outcome<W: Operation>(home: &Home, entries: &Entries<W>, replies: &[Reply<W::Response>], (incarnation, home_ms): (i32, i64)) {
+    // If all keys were locked, the whole table may be. That is no success, so a health probe must find out.
     if replies.iter().all(|reply| matches!(reply, Reply::Locked(_) | Reply::Blocked)) {
         return home.health.is_probe_due.store(true, Ordering::Relaxed);
     }

@@ -130,7 +130,9 @@ pub struct Schedule<I> {
     parked: HashMap<Digest, Vec<I>, DigestBuild>,
     /// The [`Waiting::request_id`] that was sent for each digest.
     in_flight: HashMap<Digest, i64, DigestBuild>,
+    /// Items whose keys another Postgres transaction has locked. They are retried in separate calls.
     locked: VecDeque<I>,
+    /// The number of items in `locked` for each digest.
     locked_digests: HashMap<Digest, usize, DigestBuild>,
     /// Keys that were just in progress, with the items that wait for the next lookup.
     cooling_down: HashMap<Digest, Vec<I>, DigestBuild>,
@@ -228,8 +230,8 @@ impl<I: Waiting> Schedule<I> {
         (self.typical * 2).clamp(SLOW_CALL, SLOW_CALL_MAX)
     }
 
-    /// Returns until when new requests need not be enqueued, unless a call ends first. That takes a timer, which is wasted on a lone
-    /// caller.
+    /// Returns until when the batcher may leave new requests in its channel, unless a call ends first (see [`SHORT_CALL`]). With a single
+    /// caller, no request arrives during the call, so it returns `None` and saves setting a timer.
     pub fn busy_until(&self, lanes: Lanes, now: Instant) -> Option<Instant> {
         let is_short_call = !lanes.is_remote && matches!(self.calls[..], [(_, CallType { large_topic: None, .. })]);
         let has_other_callers = self.last_call_keys > 1 || !self.queue.is_empty();
@@ -259,6 +261,9 @@ impl<I: Waiting> Schedule<I> {
     }
 
     /// Takes one call's items from the queue: those of `call_type`, or else of the first item's type.
+    ///
+    /// On the way, it moves items whose keys are in flight, cooling down or locked to those waiting lists. Items that only do not fit this
+    /// call return to the front of the queue.
     fn take(&mut self, mut call_type: Option<CallType>) -> Batch<I> {
         let mut batch: Batch<I> = Batch { entries: Vec::with_capacity(self.queue.len().min(KEYS_PER_CALL)), ..Batch::default() };
         let entries = &mut batch.entries;

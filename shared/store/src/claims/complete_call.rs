@@ -1,7 +1,7 @@
 //! The SQL call for completions in their key's own home: `dedup.complete_v1` in `functions/api/complete_batch.sql`.
 //!
-//! The call passes the version at which the home last verified these topics, so that it can skip that check (`verified.rs`). The version
-//! includes the incarnation, a number that rises with a failover or restore.
+//! The settings that a completion needs ([`Retention`]) are cached here with the version of the home's state at which they were read
+//! (`verified.rs`). The call sends both. If that version is outdated, the home reads the settings again and returns a new version.
 
 use std::sync::Arc;
 
@@ -80,7 +80,7 @@ pub async fn complete(call: &Call<'_>, requests: &[&FinishRequest]) -> Result<Ca
     CallResult::read(&last, replies).map_err(unreadable)
 }
 
-/// Returns the settings that the call has used, by topic. If the home has verified them, they are remembered for later calls.
+/// Returns the settings that the call has used, by topic. If the home has read them again, it returns a version, and they are cached.
 fn read_retentions(call: &Call<'_>, last: &Row, topics: &[&Topic]) -> Result<Vec<Retention>, Error> {
     let columns = array(last, "keeps_keys")?.into_iter().zip(array(last, "keep_results_ms")?);
     let retentions: Vec<Retention> = columns.map(|(keeps_keys, results_ms)| Retention { keeps_keys, results_ms }).collect();

@@ -83,6 +83,7 @@ impl Claims {
         };
         let hits = self.tiers.find_cached(home, &digests, decide).await;
 
+        // A fallback home must not decide a retry whose earlier attempt may have committed in the key's own home.
         let mut declined = match fallback {
             Some(fallback) => Box::pin(self.decline_unknown_outcomes(fallback, requests, &digests, wait.deadline)).await,
             None => Vec::new(),

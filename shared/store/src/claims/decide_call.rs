@@ -1,8 +1,10 @@
 //! The SQL call for checks and claims: `dedup.decide_v4` in `functions/api/decide_batch.sql`, or `dedup.fallback_decide_v1` in a home that
 //! decides in place of the key's own.
 //!
-//! A key is sent as its digest (hash). To grant it is to store its record and return `first`. `verified.rs` explains the version, including
-//! the incarnation, with which the home skips checking the topics again.
+//! A key is sent as its digest (hash). To grant it is to store its record and return `first`.
+//!
+//! A topic is "verified" once the home has checked that this instance has its current settings. The home then returns a version of its own
+//! state, and skips that check for later calls that send the same version (`verified.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -39,8 +41,8 @@ const FALLBACK_DECIDE: &str = "SELECT * FROM dedup.fallback_decide_v1(
         unnest($17::text[]), unnest($18::text[]), unnest($19::text[]))::dedup.request),
     p_for => $20) /* dedup: decide */";
 
-/// Once the run of consecutive new keys is this many times the size of a call, that call skips the search for existing records, which costs
-/// a quarter as much as its insert. If it has a duplicate after all, the home repeats the insert, and the run starts again from zero.
+/// A call skips the search for existing records once the last `PROBE_UNTIL_CALLS` × (its size) keys were all new. The search costs a
+/// quarter as much as the insert. If the call has a duplicate after all, the home repeats the insert, and the count restarts.
 const PROBE_UNTIL_CALLS: usize = 16;
 /// A caller's batch of this many claims gets its own call. That costs less than the later clean-up that it avoids (`prefers_own_calls`).
 const OWN_CALL_FROM: usize = 64;
@@ -81,12 +83,13 @@ struct VerifiedTopic {
     /// Changes with every change of the home's copy of the topic.
     revision: i64,
     id: i32,
-    /// The home's upper bound, from `dedup.topic_use`, on when the topic's last record expires.
+    /// No record of the topic expires after this time. The home keeps this bound in `dedup.topic_use`, to know if the topic can be deleted.
     used_until_ms: i64,
 }
 
 impl VerifiedTopic {
-    /// Returns the last time at which a grant with this window expires within that bound, and so needs no new row in `dedup.topic_use`.
+    /// Returns the last time at which a key with this window can be granted and still expire by `used_until_ms`. After that, the home must
+    /// raise the bound.
     fn last_grant_ms(self, window: Window) -> i64 {
         if self.used_until_ms == i64::MAX { i64::MAX } else { self.used_until_ms - window.to_stored() }
     }
@@ -150,6 +153,8 @@ impl Operation for Decide {
                 done = StoredRows::read(&last, "done")?;
             }
             let (now_ms, origin_ms) = (last.try_get("at_ms")?, last.try_get("origin_ms")?);
+            // To keep the response small, a new key has only a fence (fencing token), and a duplicate without a stored result has only an
+            // entry in `done`. Every other key has a row.
             let reply = |(item, request): (usize, &&HomeRequest)| match (fences.get(item)?, &rows[item]) {
                 (Some(fence), _) => Some(Ok(Reply::Done(request.granted(Fence(*fence), now_ms, origin_ms, read_position)))),
                 (None, Some(row)) => Some(read_reply(row, request, read_position)),
@@ -281,7 +286,7 @@ fn done_record([_, fence, request_hash, fingerprint, first_seen, expires, ends, 
     record(fence, request_hash, fingerprint.try_into().ok()?, time(first_seen)?, time(expires)?, time(ends)?, meta.try_into().ok()?, None)
 }
 
-/// Reads the row of a key that the home has judged.
+/// Reads the row of a key that is neither new nor a duplicate in `done`.
 fn read_reply(row: &Row, request: &HomeRequest, read_position: ReadPosition) -> Result<Reply<Decision>, Error> {
     let at_ms = row.try_get::<_, Option<i64>>("at_ms")?.unwrap_or_default();
     let previous = row.try_get::<_, Option<&str>>("previous")?.and_then(|json| serde_json::from_str(json).ok());
@@ -290,7 +295,8 @@ fn read_reply(row: &Row, request: &HomeRequest, read_position: ReadPosition) -> 
         (kind::GRANTED, Some(record)) => Reply::Done(Decision { previous, ..decision(Verdict::First, record) }),
         (kind @ (kind::FOUND | kind::RENEWED | kind::ARCHIVED), Some(record)) => {
             let tier = if kind == kind::ARCHIVED { Tier::Cold } else { Tier::Warm };
-            // The home left the record unchanged by the same rule. Should the two ever disagree, `Locked` causes a retry, which is safe.
+            // The row has no verdict, so the instance applies the home's rules to the record. If they say that the record must change,
+            // although the home has left it alone, `Locked` causes a retry, which is safe.
             let Some(mut found) = Decision::unchanged(request.digest, &record, &request.terms(), at_ms, tier, read_position) else {
                 return Ok(Reply::Locked(LockHolder::Any));
             };

@@ -48,6 +48,7 @@ impl Claims {
         let mut last_sent: HashMap<(&str, &str), usize, foldhash::fast::RandomState> = HashMap::default();
         last_sent.reserve(requests.len());
         let mut pending: Vec<usize> = (0..requests.len()).collect();
+        // Each round sends at most one request per key. The others stay pending, and the next round derives or sends them.
         while !pending.is_empty() {
             let mut to_send = Vec::with_capacity(pending.len());
             pending.retain(|&item| {
@@ -83,6 +84,7 @@ impl Claims {
             Ok(decision) => decision,
             Err(rejection) => return Some(Err(*rejection)),
         };
+        // The earlier message was too old to be `first`, and left no record. This one gets the same verdict only if it is too old as well.
         if decision.verdict == Verdict::OutsideWindow {
             let first_until_ms = time_limits(policy, &self.tiers.secret, request).ok()?.first_until_ms;
             return (first_until_ms? <= decision.at_ms).then(|| Ok(Decision { first_until_ms, ..decision.clone() }));

@@ -156,6 +156,7 @@ impl Operation for Finish {
 
     fn write(request: &FinishRequest, outcome: &FinishOutcome) -> Option<CommittedWrite> {
         let FinishOutcome::Applied { record, replayed: false, .. } = outcome else { return None };
+        // An archived record has fence 0, because archives do not store fences.
         (request.token.decided_in.is_none() && record.fence.0 > 0).then(|| CommittedWrite::of(request.token.digest, record))
     }
 
@@ -198,6 +199,8 @@ pub fn read_reply(row: &Row, request: &FinishRequest, read_position: ReadPositio
     let (status, result_kept): (&str, Option<&str>) = (row.try_get("status")?, row.try_get("result_kept")?);
     // A successful completion has stored the request's own result, so the home does not send it back.
     let record = read_record(row, request.result().filter(|_| result_kept != Some("no")).cloned())?;
+    // These statuses end a verification: a worker's check whether the work of a key in doubt happened (`verify.rs`). It has failed if the
+    // worker released it (`unverified`), or if its lease expired and this request starts another (`reverifying`).
     let verified = match status {
         "happened" => Some(VerificationResult::Happened),
         "not-happened" => Some(VerificationResult::NotHappened),

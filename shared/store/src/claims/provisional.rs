@@ -1,7 +1,8 @@
 //! Decides and finishes claims through a fallback home.
 //!
-//! A fallback home decides keys of another home that is unreachable or remote. Its grants are provisional until it has delivered them to
-//! the key's home, which keeps each or records a conflict.
+//! A fallback home decides keys of another home that is unreachable or, for an `eventual` topic, in another region. Its grants (`first`
+//! verdicts) are provisional until it has delivered them to the key's home, which keeps each or records a conflict. It declines a request
+//! with `NotHere` if the key's home must decide it.
 
 use std::time::Instant;
 
@@ -114,10 +115,12 @@ impl Claims {
         results
     }
 
-    /// Returns, by request, why the fallback home must not decide it, if an earlier attempt may have reached the key's home.
+    /// Returns a rejection for each retry whose earlier attempt may have committed in the key's home. The result may be empty if there is
+    /// no such retry.
     ///
-    /// Only the key's home knows whether that attempt committed, so `NotHere` sends the request there. But while the fallback home has, or
-    /// can still make, an undelivered grant of the key, the request fails with an unknown outcome. Both homes could otherwise grant it.
+    /// Only the key's home knows that attempt's outcome, so `NotHere` sends the retry there. That is unsafe while the fallback home has an
+    /// undelivered grant of the key, or can still make one because of an outage: both homes could grant the key. The retry then fails with
+    /// an unknown outcome, except in an `eventual` topic.
     pub(super) async fn decline_unknown_outcomes(
         &self,
         fallback: &Fallback<'_>,

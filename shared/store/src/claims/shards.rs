@@ -27,7 +27,7 @@ impl Claims {
             let found = self.finish_by_home(&operations, deadline).await;
             forwarded = self.forwarded(&operations, &found);
             for (index, result) in result_indexes.iter().zip(found) {
-                // Another copy may have changed already.
+                // The first home may have applied the operation, so a failure here leaves the outcome unknown.
                 let result = result.map_err(|_| Rejection::unknown());
                 if precedence(&result) > precedence(&results[*index]) {
                     results[*index] = result;
@@ -37,13 +37,16 @@ impl Claims {
         results
     }
 
-    /// Returns the index of each operation that must also go to another home, with that home. A home's incarnation, which rises with each
-    /// reshard, shows whether the operation ran before the claim was copied.
+    /// Returns the index of each operation that must also go to another home, with that home.
+    ///
+    /// If the operation was applied before a reshard, the copy already includes it. `incarnation` tells which came first: it is a number
+    /// that rises with each reshard, and the home returns it with the result.
     fn forwarded(&self, operations: &[(ClaimToken, FinishOp)], results: &[Finished]) -> Vec<(usize, HomeId)> {
         let mut forwarded = Vec::new();
         for (at, ((token, _), result)) in operations.iter().zip(results).enumerate() {
             let incarnation = match result {
-                // Another home issued this fence in place of the key's own, so it says nothing about reshards of the key's home.
+                // A fence (fencing token) shows which reshards followed its claim, but only in the home that issued it. This one is from a
+                // home that stood in for the key's own.
                 _ if token.decided_in.is_some() => continue,
                 Ok(FinishOutcome::Applied { read_position, .. }) => Some(read_position.incarnation),
                 Ok(_) => None,

@@ -1,5 +1,7 @@
-//! Remembers that a home has checked its identity and this instance's topic settings. Later calls pass the [`Version`] of that check, and
-//! the home skips the check while the version is current.
+//! Lets a home skip checking, on every call, that it is the expected database and that this instance's topic settings are current.
+//!
+//! A call that passes this check has "verified" its topics, and returns a [`Version`]. Later calls send that version, and the home repeats
+//! the check only if it has changed. This is unrelated to `verify.rs`.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,7 +16,9 @@ use crate::postgres::Identity;
 /// Identifies one state of the home's identity, key partitions, archives and topics, since one start of its server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Version {
+    /// A random value that the home replaces with each such change.
     pub id: Uuid,
+    /// Reveals a switch to a promoted standby, which changes no table.
     pub server_start: SystemTime,
     /// Rises with a failover or restore.
     pub incarnation: i32,

@@ -1,4 +1,5 @@
-//! Delivers a fallback home's journal, the list of grants that it made in place of another home, to that home (`key_home`).
+//! Delivers a fallback home's journal to the keys' own home (`key_home`). The journal lists the grants (`first` verdicts) that the fallback
+//! home made in that home's place.
 //!
 //! Every instance of the region tries, and the fallback home gives the turn to one at a time. An entry is resent until it is acknowledged,
 //! and the key's home recognises one that it already has.
@@ -44,7 +45,8 @@ impl FallbackPair<'_> {
             FallbackPhase::Outage => fallbacks.set_outage(fallback, key_home, state.version, false, call_deadline()).await.is_ok(),
             FallbackPhase::Delivering => true,
         };
-        // Forgets are applied first, while the journal still shows which archived grants are newer than a forget and must stay.
+        // First delete the keys that operators have deleted in the key's home. A key that was granted here after its deletion must stay.
+        // Archived records have no exact time to show that, but their journal entries do, and delivery removes those.
         if !can_deliver || !self.apply_forgets().await.is_none_or(|progress| progress.is_complete) {
             return;
         }

@@ -1,7 +1,7 @@
-//! Applies a home's forget log, its list of keys that operators have removed, to the records that a fallback home keeps for `eventual`
-//! topics.
+//! Repeats in a fallback home the key deletions ("forgets") that operators have made in the keys' own home (`key_home`).
 //!
-//! A fallback home decides such keys in its own region, in place of their remote home (`key_home`), so it must forget them too.
+//! For `eventual` topics, a fallback home decides a remote home's keys in its own region, and keeps their records. It therefore follows
+//! that home's forget log, a numbered list of deleted keys. Otherwise it would keep returning `duplicate` for them.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -43,7 +43,7 @@ impl Fallbacks {
 }
 
 impl FallbackPair<'_> {
-    /// Applies new forgets. The next heartbeat reports the log position to the key's home, because forget requests wait for it to advance.
+    /// Applies new log entries, and triggers a heartbeat that reports the position to the key's home. An operator's request waits for that.
     pub(super) async fn follow_forgets(&self) {
         let Some(Progress { position, .. }) = self.apply_forgets().await else { return };
         if self.fallbacks.slot(self.key_home).followed.swap(Some(Arc::new(position))).as_deref() != Some(&position) {
@@ -62,8 +62,9 @@ impl FallbackPair<'_> {
         Some(Progress { position, is_complete: position >= end })
     }
 
-    /// Returns the new position. After a failover or restore (a new incarnation), it reads the log from its start. Grants that are newer
-    /// than a forget stay.
+    /// Returns the new position. A key that was granted again after its deletion stays.
+    ///
+    /// Log positions can repeat after a failover or restore of the key's home, which raises `incarnation`. The log is then reread from 0.
     async fn apply_page(&self, from: LogPosition, end: LogPosition) -> Result<LogPosition, Rejection> {
         let Self { fallbacks, fallback, key_home, state } = self;
         let after = if from.incarnation == end.incarnation { from.pos } else { 0 };

@@ -1,6 +1,7 @@
 //! Chooses the fallback home for a key: a home of this region that decides in place of the key's own (`key_home`).
 //!
-//! Its grants are undelivered until the key's home has received them.
+//! A topic's `consistency` says when: never (`Strong`), while the key's home is down (`Available`), or also whenever that home is in
+//! another region (`Eventual`). The fallback home later delivers its grants (`first` verdicts) to the key's home.
 
 use std::sync::Arc;
 
@@ -49,7 +50,8 @@ impl Fallbacks {
     pub(crate) fn active(&self, key_home: &Home, topic: &Topic) -> Option<Fallback<'_>> {
         let home = self.fallback_home(key_home)?;
         let copy = home.topics.get(topic).filter(|copy| !copy.row.deleted);
-        // The fallback home's copy can lag. If the key's home decided meanwhile, the fallback home would grant the same keys again.
+        // Also check the newest known copy of the topic, because the fallback home's may not be `eventual` yet. Keys that went to their own
+        // home in that time would be unknown to the fallback home, which would later grant them again.
         let is_eventual = key_home.spec.region != home.spec.region
             && (copy.as_ref().is_some_and(|copy| has_eventual_mode(&copy.policy))
                 || self.homes.newest_topic(topic).as_deref().is_some_and(has_eventual_mode));

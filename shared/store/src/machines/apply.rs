@@ -124,6 +124,7 @@ impl Machines {
         }
         let responses =
             responses.into_iter().map(|response| response.unwrap_or(Err(Rejection::not_applied(RejectionKind::StoreUnavailable))));
+        // For an undefined event, a version conflict comes from `NO_VERSION`, and means that it was not a retry.
         let reject_unknown_event = |(response, query): (Result<EventDecision, Rejection>, &&EventQuery<'_>)| match response {
             Ok(response) if response.verdict == EventVerdict::Conflict && !is_known(query.event) => {
                 Err(Rejection::not_applied(RejectionKind::EventUnknown))
@@ -146,6 +147,8 @@ impl Machines {
             && record.one_shot
             && response.tier != Tier::Cold
         {
+            // `replay` is the event's compensating action (such as `refund`, or empty). It is `None` for a late event that changed the
+            // outcomes of other events: only the home stores those `changes`, so it must respond to retries and duplicates.
             let replay = response.compensate.clone().filter(|_| response.changes.is_none());
             let cached = CachedEvent { effect: effect.clone(), replay };
             let record = Record { result: Some(Arc::new(cached.to_result())), ..Record::clone(record) };
@@ -169,7 +172,7 @@ fn from_cache(event: &Event, cached: &Cached, now_ms: i64, tier: Tier) -> Option
     let CachedEvent { effect, replay } = CachedEvent::from_result(record.result.as_deref().filter(|_| record.one_shot)?)?;
     let terms = RequestTerms { claim: false, request: Some(event.request), fingerprint: Some(event.fingerprint), rules: Rules::default() };
     let (verdict, replayed) = match judge(record, &terms, now_ms) {
-        // Without `replay`, the event may have arrived late and changed the outcomes of other events, which only the home stores.
+        // `Again` is a retry with the same request id. Without `replay`, the cache lacks part of the response; see `cache_response`.
         Judgement::Again | Judgement::Duplicate if replay.is_none() => return None,
         // The retry of a skipped event must return the entity's current state, which no cache has.
         Judgement::Again if effect.to.is_none() => return None,

@@ -19,11 +19,11 @@ pub struct ShardState {
     pub first_home_id: Uuid,
 }
 
-/// A prefix that a home has handed over with `dedup reshard`.
+/// One move of a prefix from this home to others by `dedup reshard`.
 #[derive(Debug, Clone, serde::Deserialize)]
 pub(crate) struct Handover {
-    /// The home's epoch before this hand-over. The epoch is a counter that each hand-over raises, and is part of every fence. Claims
-    /// granted in this or an earlier epoch may have moved.
+    /// The home's epoch before the move. The epoch is a counter that each move raises, and a claim's fencing token contains the epoch in
+    /// which it was issued. Claims of this or an earlier epoch may have moved.
     pub epoch: i32,
     /// The homes that have the prefix afterwards.
     pub homes: Vec<String>,

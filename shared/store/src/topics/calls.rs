@@ -47,8 +47,10 @@ fn groups_text(policy: &TopicPolicy) -> String {
     serde_json::to_string(&policy.groups).expect("groups can be written as JSON")
 }
 
-/// Closes a topic for `ms` and returns its version, or `None` if it does not exist or another change has closed it. With `deletes`, which
-/// the changes of `closed.rs` set, it reopens after that time only once the first home by name shows that the change was not applied.
+/// Closes a topic for `ms` and returns its version, or `None` if it does not exist or another change has closed it.
+///
+/// `deletes` is set for a deletion or a removal of states (`closed.rs`). Another home may have applied such a change, so the timeout alone
+/// does not reopen the topic: `repair.rs` first checks that the change can no longer happen.
 pub async fn call_close_topic(client: &Client, topic: &Topic, closing: Uuid, deletes: bool, ms: i32) -> Result<Option<i64>, CallError> {
     let sql = "SELECT status, version FROM dedup.close_topic_v1($1, $2, $3, $4) /* dedup: close topic */";
     let row = client

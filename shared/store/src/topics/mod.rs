@@ -42,8 +42,8 @@ impl Topics {
         this
     }
 
-    /// Returns the newest known copy, even of a deleted topic. It gets the highest generations (counts of whole-topic and whole-group
-    /// forgets) of all copies.
+    /// Returns the newest known copy, even of a deleted topic. Deleting all keys of a topic or group raises a counter in the copy (its
+    /// generation) but not its version, so the result takes the highest counters of all copies.
     fn newest(&self, topic: &Topic) -> Option<TopicRow> {
         let copies: Vec<Arc<TopicRow>> = self.homes.iter().filter_map(|h| h.topics.get(topic)).map(|c| c.row).collect();
         let mut newest = TopicRow::clone(copies.iter().max_by_key(|row| row.rank())?);
@@ -180,7 +180,7 @@ fn tag(row: &TopicRow) -> TopicTag {
 
 /// Sends a copy to a home, and returns the version and stamp that the home has afterwards.
 async fn send_copy(home: &Arc<Home>, row: &TopicRow, proposal: Option<Proposal<'_>>, deadline: Instant) -> Result<(i64, Uuid), Rejection> {
-    // If the home has missed a forget of the whole topic or a group, apply that first. It needs to close the topic (`forget.rs`).
+    // If the home has missed a deletion of all keys of the topic or a group, apply that first (`forget.rs`).
     let home_copy = home.topics.get(&row.policy.topic).filter(|c| !c.row.deleted && !row.deleted);
     if home_copy.as_ref().is_some_and(|c| c.policy.is_behind(&row.policy)) {
         forget::catch_up(home, &row.policy, deadline).await?;

@@ -1,7 +1,8 @@
 //! The background task that sends missed topic changes to homes, and reopens topics after abandoned changes.
 //!
-//! Deleting a topic (`closed.rs`) or forgetting all its keys (`forget.rs`) closes it to requests until the change is applied. The arbiter,
-//! the first home by name, applies a deletion before the others do.
+//! Deleting a topic (`closed.rs`) or all its keys (`forget.rs`) closes it to requests until the change is applied. `closing.id` identifies
+//! that change. A topic's deletion takes effect once the first home by name (the arbiter) has applied it, and the arbiter's copy of the
+//! topic then has that id as its `stamp`. Removing states from a state machine works the same way, and also sets `closing.deletes`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -54,6 +55,7 @@ impl Topics {
                     if arbiter_copy.as_ref().is_some_and(|row| row.stamp == closing.id) {
                         continue; // Deleted: `repair` sends the deleted copy to this home.
                     }
+                    // Reopen the arbiter first, so that it can no longer accept the change.
                     if arbiter_copy.as_ref().is_some_and(|row| row.closing.is_some_and(|c| c.id == closing.id)) {
                         let opened = arbiter
                             .direct(reopen_deadline, async |client, _| call_open_topic(client, &topic, closing.id, true).await)

@@ -50,7 +50,8 @@ impl Topics {
         }))
     }
 
-    /// Counts the held keys that would run again under the new policies.
+    /// Counts the keys in doubt or without attempts left that would run again under the new policies. `Mode::Observe` only reports verdicts
+    /// and lets all work run, so it blocks no key. A `max_attempts` of 0 means no limit.
     pub(super) async fn count_freed(
         &self,
         topic: &Topic,

@@ -10,7 +10,8 @@
 //!
 //! The home id, incarnation (which rises with a failover or restore) and `as_of` (a position in the log of forgotten keys) show whether the
 //! entry is still valid; see [`Cached`]. The rest are fields of [`Record`]. `expires` is the end of the window, and `ends` the time of
-//! completion. `meta` holds the record's state, flags and attempt number in one integer.
+//! completion. `meta` holds the record's state, flags and attempt number in one integer. `request` is the hash of the request id, unless a
+//! flag in `meta` says that it holds `inbox_receipt`: an opaque number that the consumer sent on completion, and that duplicates receive.
 
 use std::sync::Arc;
 
