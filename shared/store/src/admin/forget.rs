@@ -1,8 +1,11 @@
 //! Forgets a key (removes its record, so that it is `first` again) in all homes and caches, and reports which regions have applied that.
 //!
-//! Two other kinds of home may have the key's record: a fallback home, which accepts keys while their own home is unreachable or remote and
-//! delivers them to it later, and a home to which `dedup reshard` has copied the record. A record is stored under its digest, a hash of the
-//! key. The key's home lists each forgotten key in its forget log, which instances follow to invalidate their caches.
+//! Two other kinds of home may have the key's record. One is a home to which `dedup reshard` has copied it. The other is a fallback home:
+//! a region's own database, which accepts other regions' keys during an outage (`consistency: available`) or always (`eventual`). It
+//! queues those in its journal, and delivers them to their homes later.
+//!
+//! A record is stored under its digest, a hash of the key. The key's home lists each forgotten key in its forget log, which instances
+//! follow to invalidate their caches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -39,7 +42,7 @@ impl Admin {
     pub async fn forget(&self, key: &Key<'_>, action: &AdminAction<'_>, dry_run: bool, deadline: Instant) -> Result<Forgotten, Rejection> {
         let (homes, home) = (&self.tiers.homes, self.tiers.homes.get(key.home()));
         let unchanged = |outcome| Ok(Forgotten { outcome, regions: Vec::new() });
-        // This instance learns only with a delay that another home acts as a fallback. If the topic allows fallbacks, all homes are called.
+        // A home may have just become a fallback without this instance knowing, so all homes are called if the topic allows fallbacks.
         let may_fall_back = self.topics.known(action.topic).is_some_and(|policy| policy.policies.consistency != Consistency::Strong);
         let fallbacks = match may_fall_back {
             true => homes.iter().map(|other| other.id).filter(|id| *id != home.id).collect(),
@@ -111,7 +114,7 @@ impl Admin {
         Ok([own?].into_iter().chain(elsewhere.into_iter().flatten()).collect())
     }
 
-    /// Whether `id` is the fallback home that decides the key for this instance's region.
+    /// Whether `id` is the fallback home to which this instance now sends the key's requests.
     fn is_own_fallback(&self, key: &Key<'_>, action: &AdminAction<'_>, id: HomeId) -> bool {
         self.fallbacks.active(self.tiers.homes.get(key.home()), action.topic).is_some_and(|fallback| fallback.home.id == id)
     }
@@ -123,7 +126,7 @@ impl Admin {
         deadline.min(Instant::now() + self.tiers.homes.get(id).link.timeout(OTHER_REGIONS_WAIT, 2))
     }
 
-    /// Removes the copies of a forgotten record that `dedup reshard` left in other homes. They decide nothing
+    /// Removes the copies of a forgotten record that `dedup reshard` left in other homes. No request reads them
     /// while the key's own home is up, so an unreachable home does not fail the forget.
     async fn forget_copies(&self, own: HomeId, digest: Digest, action: &AdminAction<'_>, deadline: Instant) {
         let action = AdminAction { fence: None, force: true, ..*action };
@@ -132,9 +135,10 @@ impl Admin {
             .await;
     }
 
-    /// Returns the other homes of every reshard in which `own` was the source or a target. `Fence(0)` selects reshards of any age.
+    /// Returns the other homes of every reshard in which `own` was the source or a target.
     pub(super) fn homes_with_copies(&self, own: HomeId) -> BTreeSet<HomeId> {
         let homes = &self.tiers.homes;
+        // `successors` lists the reshards since a fence was issued, and fences rise with time, so `Fence(0)` selects all.
         let moves = homes.iter().map(|source| [homes.successors(source.id, Fence(0), None), vec![source.id]].concat());
         moves.filter(|involved| involved.contains(&own)).flatten().filter(|id| *id != own).collect()
     }

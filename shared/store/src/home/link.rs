@@ -1,4 +1,6 @@
 //! The connections to one home. Their number and timeouts follow its measured round-trip time.
+//!
+//! Connections are numbered from 0. Those for requests come first, followed by one each for the other three [`Lane`]s.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +13,7 @@ use crate::tools::timeouts::longer_in_tests;
 
 /// Beyond this, a home is remote. Its calls mostly wait for the network, so many run concurrently.
 pub const LOCAL_ROUND_TRIP: Duration = Duration::from_millis(2);
-/// Beyond this round-trip time, a home is distant: a handshake takes so long that requests avoid connections that are not open yet.
+/// Beyond this round-trip time, a handshake takes so long that requests avoid connections that are not open yet.
 pub const DISTANT: Duration = Duration::from_millis(20);
 /// Round trips of a transfer of about a megabyte, during TCP slow start.
 pub const BULK_ROUND_TRIPS: u32 = 8;
@@ -32,7 +34,7 @@ pub enum Lane {
     Requests,
     /// For retries of keys that another transaction has locked, and for short calls outside batches.
     Auxiliary,
-    /// For unbatched calls, which can wait for locks.
+    /// For operators' actions and other calls that can wait long for locks.
     Operators,
     /// For statistics, and for copying keys that one home has accepted in place of another.
     Bulk,
@@ -54,7 +56,7 @@ pub struct Link {
 pub struct LargeCall {
     /// A hash of the topic, or 0 if the call combines several.
     pub topic: u64,
-    /// The call exceeds the size limit of a batch, because the events of one state machine entity share a transaction. It can take seconds.
+    /// The call exceeds the size limit of a batch, because its items must share one transaction. It can take seconds.
     pub is_oversized: bool,
 }
 
@@ -124,7 +126,7 @@ impl Link {
     }
 
     fn call_connections(&self) -> usize {
-        // The last connection is reserved for locked keys.
+        // One of the configured connections is for `Lane::Auxiliary`.
         let connections = self.size.saturating_sub(1).max(1);
         if self.is_remote() { connections } else { connections.min(LOCAL_CONNECTIONS) }
     }
@@ -157,8 +159,8 @@ impl Link {
     /// A call waits for the earlier ones on its connection. In order of importance, it avoids a connection that needs a slow handshake, has
     /// an oversized call, has a large call of another topic, or is not among the `usual` ones. Of the rest, it takes the least busy.
     ///
-    /// The last of three or more connections is a spare, so that slow calls cannot occupy them all. For a large call it is not among the
-    /// `usual` ones, and an oversized call never uses it.
+    /// If requests have three or more connections, one is a spare, so that slow calls cannot occupy them all. For a large call it is not
+    /// among the `usual` ones, and an oversized call never uses it.
     pub fn request_slot(&self, large: Option<LargeCall>) -> Slot<'_> {
         // Each of these four is a number of connections, counted from index 0. `all` leaves out the one for `Lane::Auxiliary`.
         let all = self.size.saturating_sub(1);
@@ -177,7 +179,7 @@ impl Link {
         Slot { link: self, index, large }
     }
 
-    /// Makes a background call, which is safe to repeat after any error.
+    /// Makes a background call. It must be safe to repeat, because a timeout is reported as if the call had not been sent.
     pub async fn call<T>(
         &self,
         lane: Lane,

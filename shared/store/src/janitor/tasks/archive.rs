@@ -1,9 +1,9 @@
 //! Replaces a frozen segment (a partition of keys that can no longer change) with an archive: the sorted, shortened digests (hashes) of its
 //! completed keys. If they have all expired, it only takes the segment out of use.
 //!
-//! Records that expired by `horizon_ms` are left out, and so lost for good. That is the current time if there is only one home. Otherwise
-//! it lags by up to a week: another home may have accepted keys in this one's place during an outage, and until they have been copied here,
-//! expired records are needed to detect a key that was accepted twice.
+//! Records that expired by `horizon_ms` are left out, and so lost for good. With only one home, `horizon_ms` is the current time.
+//! Otherwise it lags by up to a week: another home may have accepted keys in this one's place during an outage, and until they have been
+//! copied here, expired records are needed to detect a key that was accepted twice.
 //!
 //! In the SQL, `meta` holds a record's state and flags, and `dedup.t_out` decodes a stored time.
 
