@@ -167,7 +167,7 @@ fn header_pairs(headers: &HeaderMap) -> impl Iterator<Item = (&str, &[u8])> {
     headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()))
 }
 
-fn response<B: From<Bytes>>(reply: Reply) -> Response<B> {
+fn to_response<B: From<Bytes>>(reply: Reply) -> Response<B> {
     let mut response = Response::new(());
     *response.status_mut() = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     for (name, value) in reply.header_bytes() {
