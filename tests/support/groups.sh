@@ -32,7 +32,7 @@ print_group() {
     tests) echo rust && print_groups ci-exclusive ci-concurrent extended-concurrent extended-exclusive faults ;;
     # Benchmarks, long repetitions, and other selections of the tests above.
     on-demand)
-        echo python-speed typescript-speed brokers-speed spring-speed inbox-speed relay-speed
+        echo python-speed typescript-speed proxy-speed brokers-speed spring-speed inbox-speed relay-speed
         echo brokers-full soak chaos jvm postgres18
         ;;
     *) echo "unknown group '$1'; the groups are listed in $0" >&2 && exit 2 ;;

@@ -80,6 +80,7 @@ look_up() {
     soak) minutes=1440 disk=yes command='sh tests/server/soak.sh' ;;
     python-speed) minutes=20 command='sh tests/clients/speed/run.sh python' ;;
     typescript-speed) minutes=20 command='sh tests/clients/speed/run.sh typescript' ;;
+    proxy-speed) minutes=30 command='sh tests/clients/speed/run.sh proxy' ;;
     brokers-speed) minutes=40 tools=brokers command='sh tests/clients/brokers/run.sh speed' ;;
     spring-speed) minutes=60 tools=jvm command='sh tests/clients/jvm/run.sh shop.bench' ;;
     inbox-speed) minutes=60 tools=jvm command='sh tests/clients/jvm/run.sh shop.inbox_bench' ;;

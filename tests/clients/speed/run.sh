@@ -1,9 +1,10 @@
 #!/bin/sh
 # Compares a client's throughput with AWS Lambda Powertools. Exits with 1 if a target is missed.
 #
-#     DEDUP_BIN=target/release/dedup sh tests/clients/speed/run.sh python|typescript [--rounds N] [--messages N]
+#     DEDUP_BIN=target/release/dedup sh tests/clients/speed/run.sh python|typescript|proxy [--rounds N] [--messages N]
 #
 # Use a release build on an idle machine. Both stores write to TMPDIR, which should be on a real disk.
+# `proxy` compares `dedup proxy` with a Restate handler that is called with an idempotency key.
 set -eu
 cd "$(dirname "$0")/../../.."
 . tests/support/lib.sh
@@ -22,7 +23,11 @@ typescript)
     export NODE_PATH="$PWD/target/clients/speed-npm/node_modules"
     interpreter=node script=compare.mjs
     ;;
-*) fail 'the first argument must be python or typescript' ;;
+proxy)
+    shift
+    exec sh tests/clients/speed/proxy.sh "$@"
+    ;;
+*) fail 'the first argument must be python, typescript or proxy' ;;
 esac
 shift
 make_work_dir
