@@ -104,11 +104,17 @@ function tryEncode(value: unknown, warn: Warn): StoredResult | undefined {
   try {
     const stored = encode(value);
     // A server may reset the connection instead of rejecting such a request.
-    if (Buffer.byteLength(JSON.stringify(stored)) < BODY_BYTES_MAX) return stored;
+    if (fitsInRequest(stored)) return stored;
   } catch (error) {
     // Other errors may quote the result.
     reason = error instanceof DedupError ? error.message : 'it is not plain data';
   }
   warn(`duplicates will not get a handler's result, because ${reason}; return small, plain data or nothing`);
   return undefined;
+}
+
+function fitsInRequest(stored: StoredResult): boolean {
+  // JSON needs at most six bytes for a character, so only a very long result must be serialized to know its size.
+  const { length } = stored.body ?? stored.body_base64 ?? '';
+  return length < BODY_BYTES_MAX / 8 || Buffer.byteLength(JSON.stringify(stored)) < BODY_BYTES_MAX;
 }

@@ -36,7 +36,9 @@ function isJson(value: unknown): boolean {
   const members = membersOf(value);
   if (!members) throw new DedupError('unencodable', `it contains an instance of ${className(value)}`);
   // Every member is visited, because a later one may throw.
-  if (Array.from(members, isJson).includes(false)) return false;
+  let areMembersJson = true;
+  for (const member of members) if (!isJson(member)) areMembersJson = false;
+  if (!areMembersJson) return false;
   return Array.isArray(value) ? Object.keys(value).length === value.length : className(value) === 'Object';
 }
 
@@ -65,14 +67,22 @@ function decode(stored: StoredResult): unknown {
   const type = stored.media_type ?? '';
   if (type === EMPTY) return undefined;
   if (type === STRUCTURED) return inThisRealm(deserialize(bodyOf(stored)));
-  if (/[/+]json\s*(?:;|$)/.test(type)) return JSON.parse(bodyOf(stored).toString(), rejectRoundedNumber);
+  if (/[/+]json\s*(?:;|$)/.test(type)) return parseJson(stored);
   return type === BYTES || stored.body === undefined ? bodyOf(stored) : stored.body;
 }
 
-/** A client in another language may have stored a 64-bit integer. */
-function rejectRoundedNumber(_: string, value: unknown): unknown {
-  if (typeof value === 'number' && !isJson(value)) throw new RangeError('the result has an integer beyond 2^53');
+function parseJson(stored: StoredResult): unknown {
+  // A reviver could check the numbers too, but it makes parsing several times slower.
+  const value: unknown = JSON.parse(stored.body ?? bodyOf(stored).toString());
+  if (hasRoundedNumber(value)) throw new RangeError('the result has an integer beyond 2^53');
   return value;
+}
+
+/** A client in another language may have stored a 64-bit integer. */
+function hasRoundedNumber(value: unknown): boolean {
+  if (typeof value === 'number') return !isJson(value);
+  if (typeof value !== 'object' || value === null) return false;
+  return (Array.isArray(value) ? value : Object.values(value)).some(hasRoundedNumber);
 }
 
 /** Returns the outcome of a duplicate. */

@@ -116,6 +116,12 @@ test('a value that cannot be replayed completes the key, and reading it later is
   }
 });
 
+test('a result that outgrows a request only when it is escaped is not sent', async () => {
+  warnings.length = 0;
+  assert.equal((await client.processOnce(await newTopic(), 'a', () => '\0'.repeat(180_000))).recorded, true);
+  assert.match(warnings.join(), /because it is too large/);
+});
+
 test('the error for a missing result names its cause', async (t) => {
   const topic = await newTopic();
   const read = async (key, from = client) => (await from.processOnce(topic, key, never)).value;
@@ -140,6 +146,19 @@ test("another client's 64-bit integer is not rounded", async () => {
     idempotent(never, { client, topic, group: 'default', whenBlocked: 'throw', key: () => 'a' })(),
     UNAVAILABLE,
   );
+});
+
+test('a rounded number is found at any depth, and digits in a string are kept', async () => {
+  const topic = await newTopic();
+  const read = async (key, body) => {
+    const { claim_token } = await claim(topic, key);
+    const result = { media_type: 'application/json', body };
+    await rest('/v1/claims/complete', { claim_token, outcome: 'succeeded', result });
+    return (await client.processOnce(topic, key, never)).value;
+  };
+  const rounded = ['9007199254740993', '[1,{"a":[null,-9007199254740993]}]', '{"__proto__":1e400}'];
+  for (const [index, body] of rounded.entries()) await assert.rejects(read(`rounded-${index}`, body), UNAVAILABLE);
+  assert.deepEqual(await read('exact', '["9007199254740993",9007199254740991]'), ['9007199254740993', 2 ** 53 - 1]);
 });
 
 test('a handler may reuse its buffer', async () => {
