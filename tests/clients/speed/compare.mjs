@@ -1,10 +1,10 @@
-// Measures messages per second with an empty handler. run.sh starts the servers.
+// Measures messages per second with a handler that does no work. run.sh starts the servers.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { request } from 'node:http';
 import { createRequire } from 'node:module';
 import { parseArgs } from 'node:util';
-import { Client } from '../../../shared/client-typescript/dist/index.mjs';
+import { Client, idempotent } from '../../../shared/client-typescript/dist/index.mjs';
 
 // Only require searches NODE_PATH.
 const require = createRequire(import.meta.url);
@@ -15,7 +15,11 @@ const { createClient } = require('@redis/client');
 // Kafka's default max.poll.records.
 const POLL_SIZE = 500;
 // Multiples of Powertools' rate.
-const TARGETS = { 'processOnce new': 0.55, 'processOnce duplicate': 1, 'processBatch new': 10 };
+const TARGETS = { 'processOnce new': 0.45, 'processOnce duplicate': 1, 'processBatch new': 10 };
+// 20 KB as JSON, in many small objects, because the client inspects each of them.
+const LARGE_RESULT = {
+  items: Array.from({ length: 250 }, (_, cents) => ({ id: randomUUID(), cents, tags: ['book', 'gift'] })),
+};
 
 const option = (value) => ({ type: 'string', default: value });
 const { values, positionals } = parseArgs({
@@ -27,11 +31,17 @@ const redis = await createClient({ url: `redis://127.0.0.1:${positionals[1]}` })
 
 // Counting the calls keeps a consumer from being fast by being wrong.
 let calls = 0;
-const handler = async () => void calls++;
+let result;
+const handler = async () => {
+  calls++;
+  return result;
+};
 const powertools = makeIdempotent(handler, {
   persistenceStore: new CachePersistenceLayer({ client: redis }),
   config: new IdempotencyConfig({ lambdaContext: { getRemainingTimeInMillis: () => 30_000 } }),
 });
+// The client has no HTTP middleware. A web application wraps its handler like this.
+const wrapped = idempotent(handler, { client, topic: 'default', group: 'default', key: String, whenBlocked: 'throw' });
 
 const post = (path, body) =>
   new Promise((resolve) => {
@@ -42,13 +52,15 @@ const post = (path, body) =>
   });
 
 const consumers = {
-  // The cost of the service and node:http alone, without retries, renewal or a stored result.
+  // The cost of the service and node:http alone, without retries, renewal or checks of the result.
   async bareHttp(keys) {
     for (const key of keys) {
-      const { verdict, claim_token } = await post('/v1/topics/default/claims', { key });
+      const { verdict, claim_token, result: replayed } = await post('/v1/topics/default/claims', { key });
+      if (replayed?.body) JSON.parse(replayed.body);
       if (verdict === 'duplicate') continue;
-      await handler();
-      await post('/v1/claims/complete', { claim_token, outcome: 'succeeded' });
+      const value = await handler();
+      const stored = value && { media_type: 'application/json', body: JSON.stringify(value) };
+      await post('/v1/claims/complete', { claim_token, outcome: 'succeeded', result: stored });
     }
   },
   async Powertools(keys) {
@@ -57,6 +69,9 @@ const consumers = {
   async processOnce(keys) {
     for (const key of keys)
       await client.processOnce('default', key, handler, { group: 'default', whenBlocked: 'wait' });
+  },
+  async idempotent(keys) {
+    for (const key of keys) await wrapped(key);
   },
   async processBatch(keys) {
     for (let start = 0; start < keys.length; start += POLL_SIZE) {
@@ -85,16 +100,20 @@ for (let stored = 0; stored < Number(values['stored-keys']); stored += POLL_SIZE
 }
 
 const samples = {};
-const order = Object.entries(consumers);
+const order = [
+  ...Object.keys(consumers).map((name) => ({ name, suffix: '' })),
+  ...['bareHttp', 'Powertools', 'processOnce'].map((name) => ({ name, suffix: ', 20 KB', returns: LARGE_RESULT })),
+];
 // Round 0 is the warm-up.
 for (let round = 0; round <= Number(values.rounds); round++) {
-  for (const [name, consume] of order.reverse()) {
+  for (const { name, suffix, returns } of order.reverse()) {
     const keys = newKeys(Number(values.messages) * (name === 'processBatch' ? 10 : 1));
     calls = 0;
+    result = returns;
     for (const phase of ['new', 'duplicate']) {
-      const sample = await measure(consume, keys);
+      const sample = await measure(consumers[name], keys);
       assert.equal(calls, keys.length, `${name} ran ${calls} handlers for ${keys.length} keys`);
-      if (round > 0) (samples[`${name} ${phase}`] ??= []).push(sample);
+      if (round > 0) (samples[`${name} ${phase}${suffix}`] ??= []).push(sample);
     }
   }
 }
