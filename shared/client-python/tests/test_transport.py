@@ -1,14 +1,17 @@
-"""The HTTP/1.1 connections of `Client`, against the responses that load balancers send."""
+"""The HTTP/1.1 connections of both clients, against the responses that load balancers send."""
 
 import asyncio
 import os
+import socket
 import socketserver
 import ssl
 import subprocess
 import threading
 import time
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Mapping
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
 from faulty import Faulty, reply
@@ -48,50 +51,114 @@ def serving(*pieces, close=False, pause_s=0.001, tls=None):
             server.shutdown()
 
 
+class OnOneLoop:
+    """Gives an AsyncClient the interface of Client. Its loop keeps the connections, but runs only during a call."""
+
+    def __init__(self, *urls: str, **options: Any) -> None:
+        self._client, self._runner = AsyncClient(*urls, **options), asyncio.Runner()
+
+    def get_topic(self, topic: str) -> Mapping[str, Any]:
+        return self._runner.run(self._client.get_topic(topic))
+
+    def close(self) -> None:
+        self._runner.close()
+
+
+type OpenClient = Callable[..., closing[Client | OnOneLoop]]
+
+
+@pytest.fixture(params=[Client, OnOneLoop], ids=["sync", "async"])
+def open_client(request: pytest.FixtureRequest) -> OpenClient:
+    return lambda *urls, **options: closing(request.param(*urls, **options))
+
+
 def bytewise(response):
     return [bytes([byte]) for byte in response]
 
 
 @pytest.mark.parametrize("response", [PLAIN, CHUNKED, b"HTTP/1.1 103 Early Hints\r\n\r\n" + PLAIN])
-def test_fragmented_responses_share_one_connection(response):
-    with serving(*bytewise(response)) as (url, accepted), Client(url) as client:
+def test_fragmented_responses_share_one_connection(open_client, response):
+    with serving(*bytewise(response)) as (url, accepted), open_client(url) as client:
         assert client.get_topic("t") == client.get_topic("t") == {"a": 1}
     assert len(accepted) == 1
 
 
 @pytest.mark.parametrize("response", [PLAIN, b'HTTP/1.0 200 OK\r\n\r\n{"a":1}'])
-def test_a_closed_connection_is_replaced_without_failover(response):
-    with serving(response, close=True) as (url, accepted), Faulty(reply(200, {})) as fallback, Client(url, fallback.url) as client:
+def test_a_closed_connection_is_replaced_without_failover(open_client, response):
+    with serving(response, close=True) as (url, accepted), Faulty(reply(200, {})) as fallback, open_client(url, fallback.url) as client:
         for _ in range(2):
             assert client.get_topic("t") == {"a": 1}
             wait_until(lambda: accepted[-1].fileno() < 0)
 
 
 @pytest.mark.parametrize("response", [PLAIN, CHUNKED, b'HTTP/1.1 200 OK\nContent-Length: 11\n\n{"a":1}\r\n\r\n'])
-def test_responses_with_equal_heads_keep_their_own_bodies(response):
+def test_responses_with_equal_heads_keep_their_own_bodies(open_client, response):
     for value in (1, 2):
-        with serving(response.replace(b":1}", b":%d}" % value)) as (url, accepted), Client(url) as client:
+        with serving(response.replace(b":1}", b":%d}" % value)) as (url, accepted), open_client(url) as client:
             assert client.get_topic("t") == client.get_topic("t") == {"a": value}
         assert len(accepted) == 1
 
 
-def test_surplus_bytes_are_never_the_next_response():
-    with serving(PLAIN + PLAIN.replace(b":1}", b":2}")) as (url, _), Client(url) as client:
+def test_surplus_bytes_are_never_the_next_response(open_client):
+    with serving(PLAIN + PLAIN.replace(b":1}", b":2}")) as (url, _), open_client(url) as client:
         assert client.get_topic("t") == client.get_topic("t") == {"a": 1}
 
 
 @pytest.mark.parametrize(
     "response", [PLAIN[:-1], CHUNKED[:-20], b"SSH-2.0\r\n\r\n", PLAIN.replace(b"7", b"-7"), PLAIN.replace(b"7", b"7\r\nContent-Length: 8")]
 )
-def test_a_broken_response_is_a_lost_response(single_attempt, response):
+def test_a_broken_response_is_a_lost_response(connect, single_attempt, response):
     with serving(response, close=True) as (url, _), pytest.raises(DedupError) as raised:
-        Client(url).get_topic("t")
+        connect(url).get_topic("t")
     assert (raised.value.code, raised.value.problem.applied) == ("no-reply", "unknown")
 
 
-def test_the_timeout_covers_the_whole_response():
+def test_the_timeout_covers_the_whole_response(connect):
     with serving(*bytewise(PLAIN), pause_s=0.05) as (url, _), pytest.raises(DedupError, match="timed out"):
-        Client(url, deadline_ms=500).get_topic("t")
+        connect(url, deadline_ms=500).get_topic("t")
+
+
+def test_a_response_without_a_length_ends_with_its_connection(open_client: OpenClient) -> None:
+    with serving(OK + b'\r\n{"a"', b":1}", close=True) as (url, _), open_client(url) as client:
+        assert client.get_topic("t") == {"a": 1}
+
+
+def test_a_connection_that_the_server_will_close_is_not_reused(open_client: OpenClient) -> None:
+    with serving(PLAIN.replace(OK, OK + b"Connection: close\r\n")) as (url, accepted), open_client(url) as client:
+        assert client.get_topic("t") == client.get_topic("t") == {"a": 1}
+    assert len(accepted) == 2
+
+
+def test_a_response_over_the_size_limit_is_lost(open_client: OpenClient, single_attempt: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dedup_client._response.BODY_BYTES_MAX", 6)
+    with serving(CHUNKED) as (url, _), open_client(url) as client, pytest.raises(DedupError, match="larger than 6 bytes"):
+        client.get_topic("t")
+
+
+def test_a_cancelled_request_closes_its_connection() -> None:
+    async def cancel(url: str, accepted: list[socket.socket]) -> None:
+        async with AsyncClient(url) as client:
+            request = asyncio.create_task(client.get_topic("t"))
+            await asyncio.to_thread(wait_until, lambda: accepted)
+            request.cancel()
+            await asyncio.to_thread(wait_until, lambda: accepted[0].fileno() < 0)
+        assert request.cancelled()
+
+    with serving(PLAIN[:-1]) as (url, accepted):
+        asyncio.run(cancel(url, accepted))
+
+
+def test_a_request_in_flight_outlives_aclose_and_then_closes_its_connection() -> None:
+    async def close_early(url: str, accepted: list[socket.socket]) -> None:
+        async with AsyncClient(url) as client:
+            request = asyncio.create_task(client.get_topic("t"))
+            await asyncio.to_thread(wait_until, lambda: accepted)
+        accepted[0].sendall(PLAIN)
+        assert await request == {"a": 1}
+        await asyncio.to_thread(wait_until, lambda: accepted[0].fileno() < 0)
+
+    with serving() as (url, accepted):
+        asyncio.run(close_early(url, accepted))
 
 
 def test_tls_verifies_the_certificate_and_the_host(tmp_path, monkeypatch, connect):

@@ -14,10 +14,11 @@ import httpx
 
 from . import _http, _stand_in
 from ._attempts import NoReply, Reply, Send, Steps, drive
+from ._pools import AsyncPool, find_pool, is_direct
 from ._process import PerProcess
 from ._transport import Transport
 
-_Pools = dict[asyncio.AbstractEventLoop, tuple[httpx.AsyncClient, AsyncGenerator[None]]]
+type _ByLoop = dict[asyncio.AbstractEventLoop, tuple[_Connections, AsyncGenerator[None]]]
 
 TIMEOUT_SLACK_S = 0.2
 
@@ -32,12 +33,17 @@ class AsyncTransport:
             # Reading the certificates later would block the event loop.
             tls()
         self._open_httpx = partial(_http.open_client, httpx.AsyncClient, supplied, tls)
-        self._pools: PerProcess[_Pools] = PerProcess(dict)
+        direct = [url for url in urls if supplied is None and is_direct(url)]
+        self._new_pools = lambda: [AsyncPool(url, tls) for url in direct]
+        self._by_loop: PerProcess[_ByLoop] = PerProcess(dict)
 
     async def send(self, step: Send) -> Reply | NoReply:
         if stand_in := _stand_in.active:
             return await stand_in.send_async(step)
-        return await _send(await self._for_this_loop(), step)
+        connections = await self._for_this_loop()
+        if pool := find_pool(connections.direct, step):
+            return await pool.send(step)
+        return await _send(self._httpx_client(connections), step)
 
     def run_anywhere[T](self, steps: Steps[T], origin: asyncio.AbstractEventLoop | None) -> T:
         """Carries out the steps without the application's event loop, which may be blocked."""
@@ -69,30 +75,45 @@ class AsyncTransport:
 
     async def aclose(self) -> None:
         """The pools of other loops close when those loops shut down."""
-        if pool := self._pools.get().get(asyncio.get_running_loop()):
-            await pool[1].aclose()
+        if entry := self._by_loop.get().get(asyncio.get_running_loop()):
+            await entry[1].aclose()
         if self._blocking.cache_info().currsize:
             self._blocking().close()
         # A forked child must not close its parent's connections.
         if self._supplied is not None and self._pid == os.getpid():
             await self._supplied.aclose()
 
-    async def _for_this_loop(self) -> httpx.AsyncClient:
-        pools, loop = self._pools.get(), asyncio.get_running_loop()
-        if loop not in pools:
+    async def _for_this_loop(self) -> _Connections:
+        by_loop, loop = self._by_loop.get(), asyncio.get_running_loop()
+        if loop not in by_loop:
             # A loop that was closed without shutdown_asyncgens() leaves its sockets to the garbage collector.
-            for other in list(pools):
+            for other in list(by_loop):
                 if other.is_closed():
-                    pools.pop(other, None)
-            http, created = self._open_httpx()
-            closer = _close_at_shutdown(pools, loop, created)
-            pools[loop] = http, closer
+                    by_loop.pop(other, None)
+            connections = _Connections(self._new_pools())
+            closer = _close_at_shutdown(by_loop, loop, connections)
+            by_loop[loop] = connections, closer
             await anext(closer)
-        http = pools[loop][0]
+        return by_loop[loop][0]
+
+    def _httpx_client(self, connections: _Connections) -> httpx.AsyncClient:
+        if (http := connections.http) is None:
+            http, created = self._open_httpx()
+            connections.http = http
+            connections.to_close += created
         if self._supplied is not None:
             # The application may have refreshed its credentials since the copy was made.
             http.auth, http.headers = self._supplied.auth, self._supplied.headers  # type: ignore[assignment]
         return http
+
+
+class _Connections:
+    """Those of one event loop."""
+
+    def __init__(self, direct: list[AsyncPool]) -> None:
+        self.direct = direct
+        self.http: httpx.AsyncClient | None = None
+        self.to_close: list[Any] = [*direct]
 
 
 async def _send(http: httpx.AsyncClient, step: Send) -> Reply | NoReply:
@@ -105,11 +126,11 @@ async def _send(http: httpx.AsyncClient, step: Send) -> Reply | NoReply:
     return Reply(reply.status_code, reply.headers, reply.content)
 
 
-async def _close_at_shutdown(pools: _Pools, loop: asyncio.AbstractEventLoop, created: list[Any]) -> AsyncGenerator[None]:
+async def _close_at_shutdown(by_loop: _ByLoop, loop: asyncio.AbstractEventLoop, connections: _Connections) -> AsyncGenerator[None]:
     """asyncio has no shutdown hook, but `asyncio.run` closes suspended async generators after its tasks have ended."""
     try:
         yield
     finally:
-        pools.pop(loop, None)
-        for pool in created:
+        by_loop.pop(loop, None)
+        for pool in connections.to_close:
             await pool.aclose()
