@@ -191,9 +191,7 @@ def test_rows_outlive_the_service_until_the_next_forget_all(consumer, emptied, s
 @with_session
 def test_a_key_that_an_older_client_applied_gets_no_receipt(consumer, store, database):
     pay = consumer.payer(store)
-    with lost_completions():
-        pay("a")
-    database.query(f"DELETE FROM dedup_inbox WHERE prune_at_ms BETWEEN {2**62} AND {2**63 - 2}")
+    consumer.insert_claim_row(database, "a")
     for _ in range(2):
         pay("a", pytest.fail)
     assert consumer.state("a") == "done"

@@ -1,13 +1,15 @@
 """Inbox rows of earlier releases still prevent a second run. As a script, this records the current rows in a directory."""
 
+import hashlib
 import sys
 import time
 from contextlib import closing
 from decimal import Decimal
 from pathlib import Path
+from typing import Any
 
 import pytest
-from inbox_fixtures import Database, on_servers, wait_for_pruning
+from inbox_fixtures import Consumer, Database, kinds, lost_completions, on_servers, wait_for_pruning, with_each_framework
 from inbox_stores import STORES
 from sqlalchemy import URL
 from testkit import ROOT, AppPostgres, Dedup, MySql
@@ -59,6 +61,35 @@ def test_recorded_rows_are_skipped_and_return_their_results(release, dialect, em
 
     for framework in "django", "session":
         assert deliver_all(empty_service, release, empty_database, framework) == []
+
+
+@with_each_framework
+def test_a_key_gets_only_its_stable_row(consumer: Consumer, store: Any, database: Database) -> None:
+    """Java and the releases since 0.3.0 find a key by the conflict on this row."""
+    consumer.payer(store)("a")
+    key = consumer.client.claim(consumer.topic, consumer.claim("a")).key
+    stable_id = hashlib.sha256(f"{consumer.topic}\0{consumer.group}\0{key}".encode()).digest()[:16]
+    rows = f"FROM dedup_inbox WHERE prune_at_ms < {2**63 - 1}"
+    assert list(map(bytes, database.query(f"SELECT key_id {rows}"))) == [stable_id]
+    assert database.query(f"SELECT prune_at_ms {rows}")[0] > 7 * 10**18
+
+
+@with_each_framework
+def test_a_claim_row_prevents_a_repeat_until_its_key_is_forgotten(consumer: Consumer, store: Any, database: Database) -> None:
+    pay = consumer.payer(store)
+    for name in "abc":
+        consumer.insert_claim_row(database, name)
+    assert pay("a") == "earlier"
+    with store.begin():
+        assert pay("b") == "earlier"
+    assert kinds(consumer.batch(store, "cd")) == ["Duplicate", "Done"]
+    assert (database.ledger(), database.inbox_size()) == (["d"], 4)
+
+    consumer.operate("forget", key="a")
+    with lost_completions():
+        assert pay("a", lambda: "later") == "later"
+    assert pay("a") == "later"
+    assert (database.ledger(), database.inbox_size()) == (["d", "a"], 4)
 
 
 def literal(value, dialect):

@@ -1,8 +1,10 @@
 """Inbox mode leaves a SQLAlchemy session, its rows and its snapshot as a hand-written table would."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
-from inbox_fixtures import on_mysql, on_postgres, on_servers, wait_for_pruning
-from sqlalchemy import ForeignKey, Select, String, create_engine, text
+from inbox_fixtures import Consumer, Database, on_mysql, on_postgres, on_servers, wait_for_pruning
+from sqlalchemy import Engine, ForeignKey, Select, String, create_engine, text
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, close_all_sessions, mapped_column, relationship
 
 from dedup_client import INBOX, Rejected, ResultUnavailable
@@ -92,7 +94,7 @@ def test_a_duplicate_leaves_no_lock_in_a_session_that_has_read(consumer, credit,
     idle = Session(engine)
     idle.get(Card, 1)
     credit(idle, "a")
-    assert bank.query("SELECT count(*) FROM dedup_inbox FOR UPDATE NOWAIT") == [4]
+    assert bank.query("SELECT count(*) FROM dedup_inbox FOR UPDATE NOWAIT") == [3]
 
 
 @on_postgres
@@ -151,6 +153,17 @@ def test_a_call_does_not_fix_its_callers_snapshot(consumer, engine, bank, name):
         bank.query("INSERT INTO accounts (balance) VALUES (0)")
         assert session.query(Account).count() == 2
         assert session.query(Card).count() == (1 if name == "duplicate" else 2)
+
+
+@pytest.mark.parametrize("dialect", ["mysql"])
+def test_a_call_does_not_fix_its_handlers_snapshot(consumer: Consumer, engine: Engine, bank: Database) -> None:
+    @consumer.decorate(INBOX)
+    def count_accounts(session: Session, name: str) -> int:
+        with ThreadPoolExecutor(1) as other_worker:
+            other_worker.submit(bank.query, "INSERT INTO accounts (balance) VALUES (0)").result(60)
+        return session.query(Account).count()
+
+    assert count_accounts(Session(engine), "a") == 2
 
 
 @on_mysql

@@ -26,17 +26,18 @@ class Admission:
         self.proofs: dict[Run, Row] = {}
         """The rows that show runs to be already applied."""
 
-    def admit(self, table: Table) -> dict[Run, list[Row]]:
-        """Returns the inserted rows of the runs that may start."""
+    def admit(self, table: Table) -> dict[Run, Row]:
+        """Returns the inserted row of each run that may start."""
         keys = {run: self._factory.key(run.work.grant, run.work._claim.group) for run in self._runs if run.work.grant.enforced}
         # If a batch has two grants of one key, only the first gets the row.
-        first = {key.rows[0].key_id: run for run, key in reversed(keys.items())}
+        first = {key.row.key_id: run for run, key in reversed(keys.items())}
         self._keys = {run: keys[run] for run in first.values()}
         for _ in range(ROUNDS_MAX):
-            missing = [row for key in self._keys.values() for row in key.rows if row.key_id not in self._inserted]
-            if not missing or table.insert(missing) == len(missing):
-                return {run: key.rows for run, key in self._keys.items()}
-            obsolete = self._resolve(table.lock([row.key_id for row in missing]))
+            missing = [key for key in self._keys.values() if key.row.key_id not in self._inserted]
+            claim_row_ids = [key.claim_row_id for key in missing if key.claim_row_id]
+            if not missing or (found := table.insert_or_lock([key.row for key in missing], claim_row_ids)) is None:
+                return {run: key.row for run, key in self._keys.items()}
+            obsolete = self._resolve(found)
             table.delete(obsolete)
             self._inserted.difference_update(obsolete)
         raise RuntimeError("a row of dedup_inbox can be neither inserted nor read")
@@ -45,10 +46,10 @@ class Admission:
         """Marks the runs that are already applied, and returns the ids of the rows to delete."""
         conflicts: dict[Run, list[Row]] = {}
         for run, key in self._keys.items():
-            for own in key.rows:
-                if (row := found.get(own.key_id)) and row.attempt_id == own.attempt_id:
+            for row in [found[key_id] for key_id in (key.row.key_id, key.claim_row_id) if key_id in found]:
+                if row.attempt_id == key.row.attempt_id:
                     self._inserted.add(row.key_id)
-                elif row:
+                else:
                     conflicts.setdefault(run, []).append(row)
         forgotten = self._forget_times([run for run in conflicts if self._keys[run].receipt is None])
         obsolete: list[bytes] = []
@@ -56,7 +57,7 @@ class Admission:
             if proof := next((row for row in rows if self._keys[run].is_proven_by(row, forgotten.get(run))), None):
                 run.already_applied(decode_result(proof.result))
                 self.proofs[run] = proof
-                obsolete += [row.key_id for row in self._keys.pop(run).rows if row.key_id in self._inserted]
+                obsolete += self._inserted & {self._keys.pop(run).row.key_id}
             else:
                 obsolete += [row.key_id for row in rows]
         return obsolete

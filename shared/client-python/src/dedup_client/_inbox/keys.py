@@ -1,7 +1,7 @@
 """The rows of a key, and the receipts that refer to them.
 
-A key's stable row has an id that does not depend on the service's data. Its other row has the service's `key_id`, which is the
-only id of a key that release 0.2.0 stored.
+A key's stable row has an id that does not depend on the service's data. Earlier releases also wrote a claim row, with the service's
+`key_id`. It is the only row of a key that release 0.2.0 stored.
 """
 
 import hashlib
@@ -40,8 +40,10 @@ class Receipt(NamedTuple):
 
 
 class Key(NamedTuple):
-    rows: list[Row]
-    """The rows to insert. The stable row comes first."""
+    row: Row
+    """The stable row to insert."""
+    claim_row_id: bytes | None
+    """Set for a grant."""
     receipt: Receipt | None
     """Set for a duplicate."""
 
@@ -51,13 +53,13 @@ class Key(NamedTuple):
         For a grant, it does not if the key's window has ended since, or an operator has forgotten the key. The attempt number
         proves neither: it also restarts after a restore, and rises after a failed attempt.
         """
-        own = self.rows[0]
+        own = self.row
         if found.is_expired_at(own.granted_at_ms):
             return False
         if self.receipt is not None:
             # A row that is pruned earlier belongs to a previous life of the key.
             return found.kept_until_ms >= self.receipt.kept_until_ms
-        # A forget-all changes the other row's id instead. An emptied service starts again at generation 0.
+        # A forget-all changes a claim row's id instead. An emptied service starts again at generation 0.
         if found.is_stable and own.attempt_id >> _RANDOM_BITS not in (0, found.attempt_id >> _RANDOM_BITS):
             return False
         return forgotten_at is None or not found.granted_at_ms < _to_ms(forgotten_at) <= own.granted_at_ms
@@ -74,19 +76,19 @@ class KeyFactory:
         receipt = Receipt.of(answer)
         if receipt or not isinstance(answer, Grant):
             # The row must last as long as the receipt says, even if the retention is shorter by now.
-            return Key([self._stable_row(answer, group, max(self._prune_at_ms, receipt.kept_until_ms if receipt else 0))], receipt)
+            return Key(self._stable_row(answer, group, max(self._prune_at_ms, receipt.kept_until_ms if receipt else 0)), None, receipt)
         assert answer.key_id is not None, "every enforced grant has a key_id"
-        row = self._row(bytes.fromhex(answer.key_id), answer, self._prune_at_ms)
-        return Key([self._stable_row(answer, group, self._prune_at_ms), row], None)
+        return Key(self._stable_row(answer, group, self._prune_at_ms), bytes.fromhex(answer.key_id), None)
 
     def _stable_row(self, answer: Answer, group: str | None, kept_until_ms: int) -> Row:
-        digest = hashlib.sha256("\0".join((self._topic, group or "default", answer.key)).encode()).digest()
-        return self._row(digest[:16], answer, STABLE_OFFSET + min(kept_until_ms, _RECEIPT_TIME_MS_MAX))
-
-    def _row(self, key_id: bytes, answer: Answer, prune_at_ms: int) -> Row:
         assert answer.first_seen_at is not None
-        attempt_id = answer.raw.get("generation", 0) << _RANDOM_BITS | self._random_bits
-        return Row(key_id, attempt_id, _to_ms(answer.first_seen_at), _to_ms(answer.expires_at) if answer.expires_at else None, prune_at_ms)
+        return Row(
+            key_id=hashlib.sha256("\0".join((self._topic, group or "default", answer.key)).encode()).digest()[:16],
+            attempt_id=answer.raw.get("generation", 0) << _RANDOM_BITS | self._random_bits,
+            granted_at_ms=_to_ms(answer.first_seen_at),
+            expires_at_ms=_to_ms(answer.expires_at) if answer.expires_at else None,
+            prune_at_ms=STABLE_OFFSET + min(kept_until_ms, _RECEIPT_TIME_MS_MAX),
+        )
 
 
 def _to_ms(instant: datetime) -> int:

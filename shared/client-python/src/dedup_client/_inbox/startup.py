@@ -31,7 +31,7 @@ def _probe(connection: Connection, dialect: str) -> None:
     table = Table(connection, dialect)
     row = Row(secrets.token_bytes(16), 0, 0, None, now_ms() + 3_600_000)
     with suppress(Rollback), connection.atomic():
-        if (table.insert([row]), table.insert([row])) != (1, 0) or not table.mark_applied([row], b"{}"):
+        if (table.insert([row]), table.insert([row])) != (1, 0) or not table.mark_applied(row, b"{}"):
             raise unusable("its primary key must be key_id, a binary column of 16 bytes")
         table.delete([row.key_id])
         table.insert([row])

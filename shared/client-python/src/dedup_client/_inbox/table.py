@@ -65,6 +65,16 @@ class Table:
         statement = f"INSERT IGNORE {into}" if self._is_mysql else f"INSERT {into} ON CONFLICT (key_id) DO NOTHING"
         return self._execute(statement, [value for row in sorted(rows) for value in row._replace(expires_at_ms=0)[:5]]).row_count
 
+    def insert_or_lock(self, rows: Sequence[Row], other_ids: Sequence[bytes]) -> dict[bytes, Row] | None:
+        """Returns None if all rows are new and no row has one of `other_ids`. Otherwise, returns the rows with any of these ids."""
+        # On MySQL, a plain read would fix the handler's snapshot, and a locking read would block the gap of each missing row.
+        placeholders = _placeholders(other_ids) if self._is_mysql else []
+        are_new = self.insert([*rows, *placeholders]) == len(rows) + len(placeholders)
+        if are_new and (placeholders or not self.read(other_ids)):
+            self.delete([row.key_id for row in placeholders])
+            return None
+        return self._lock_without_placeholders([*(row.key_id for row in rows), *other_ids])
+
     def lock(self, key_ids: Sequence[bytes]) -> dict[bytes, Row]:
         """A plain read would use MySQL's snapshot, and miss a row that committed while the insert waited."""
         return self._select(key_ids, f" ORDER BY key_id{self._lock}")
@@ -75,7 +85,10 @@ class Table:
         if not self._reads_lock:
             return self._select(key_ids)
         # Locking a missing row would lock its whole gap, and block other keys.
-        self.insert([Row(key_id, _PLACEHOLDER_ATTEMPT, 0, 0, 0) for key_id in key_ids])
+        self.insert(_placeholders(key_ids))
+        return self._lock_without_placeholders(key_ids)
+
+    def _lock_without_placeholders(self, key_ids: Sequence[bytes]) -> dict[bytes, Row]:
         found = self.lock(key_ids)
         self.delete([key_id for key_id, row in found.items() if row.attempt_id == _PLACEHOLDER_ATTEMPT])
         return {key_id: row for key_id, row in found.items() if row.attempt_id != _PLACEHOLDER_ATTEMPT}
@@ -92,18 +105,17 @@ class Table:
         if self.insert([Row(IDENTITY, secrets.randbits(32), 0, None, 2**63 - 1)]):
             self.insert([Row(WATERMARK, 0, 0, None, 2**63 - 1)])
 
-    def mark_applied(self, rows_of_one_key: Sequence[Row], result: bytes | None) -> bool:
-        """Returns whether the rows exist."""
-        key_ids, first = [row.key_id for row in rows_of_one_key], rows_of_one_key[0]
-        statement = f"UPDATE {self._by_key} SET expires_at_ms = %s, result = %s WHERE {_any_of(key_ids)} AND attempt_id = %s"
-        return self._execute(statement, [first.expires_at_ms, result, *key_ids, first.attempt_id]).row_count == len(key_ids)
+    def mark_applied(self, row: Row, result: bytes | None) -> bool:
+        """Returns whether the row exists."""
+        statement = f"UPDATE {self._by_key} SET expires_at_ms = %s, result = %s WHERE key_id = %s AND attempt_id = %s"
+        return self._execute(statement, [row.expires_at_ms, result, row.key_id, row.attempt_id]).row_count == 1
 
     def delete(self, key_ids: Sequence[bytes], *, unless_applied: bool = False) -> None:
         if key_ids:
             self._execute(f"{self._delete} WHERE {_any_of(key_ids)}{' AND expires_at_ms = 0' if unless_applied else ''}", key_ids)
 
     def prune(self, offset: int, limit: int) -> int:
-        """Returns the number of rows that were due. `offset` selects the stable rows or the others. Deleting by key avoids range locks."""
+        """Returns the number of rows that were due. `offset` selects stable rows or claim rows. Deleting by key avoids range locks."""
         statement = "SELECT key_id, prune_at_ms FROM dedup_inbox WHERE prune_at_ms >= %s AND prune_at_ms < %s ORDER BY prune_at_ms"
         if due := self._execute(f"{statement} LIMIT {limit}", [offset, offset + now_ms()]).rows:
             key_ids, latest = sorted(bytes(row[0]) for row in due), due[-1][1]
@@ -140,6 +152,11 @@ def misconfigured(message: str) -> ConfigurationError:
 
 def unusable(reason: str, fix: str = RECREATE) -> ConfigurationError:
     return misconfigured(f"the table dedup_inbox is unusable: {reason}. {fix}")
+
+
+def _placeholders(key_ids: Sequence[bytes]) -> list[Row]:
+    """Rows that are inserted only to find out whether their ids exist. The same transaction deletes them."""
+    return [Row(key_id, _PLACEHOLDER_ATTEMPT, 0, 0, 0) for key_id in key_ids]
 
 
 def _any_of(key_ids: Sequence[bytes]) -> str:

@@ -61,16 +61,16 @@ class UnitOfWork:
                 _undo([run for run in self._runs if run.completion], error)
         return was_rejected
 
-    def _handle(self, run: Run, rows: list[Row] | None, message: object, transaction: Transaction) -> None:
+    def _handle(self, run: Run, row: Row | None, message: object, transaction: Transaction) -> None:
         if len(self._runs) == 1:
-            self._call_guarded(run, rows, message, transaction)
+            self._call_guarded(run, row, message, transaction)
             return
         with suppress(Rollback), self._database.atomic():
-            self._call_guarded(run, rows, message, transaction)
+            self._call_guarded(run, row, message, transaction)
         if not transaction.is_intact():
             raise RuntimeError("another message of the batch rolled back their transaction")
 
-    def _call_guarded(self, run: Run, rows: list[Row] | None, message: object, transaction: Transaction) -> None:
+    def _call_guarded(self, run: Run, row: Row | None, message: object, transaction: Transaction) -> None:
         """Raises `Rollback` unless the handler succeeded."""
         with Guard(*self._database.handles()).applied() as guard:
             self._call(run, message, writes := Writes())
@@ -80,7 +80,7 @@ class UnitOfWork:
                         raise misconfigured(_ROLLED_BACK)
                     for session in writes.changed_sessions():
                         refuse_write(session)
-                    self._apply(run, rows, flush=not self._database.has_before_commit_listeners())
+                    self._apply(run, row, flush=not self._database.has_before_commit_listeners())
                 except Exception as error:
                     _undo([run], misconfigured(_ROLLED_BACK) if is_aborted_transaction(error) else error)
         # The handler may have caught the guard's exception.
@@ -89,23 +89,23 @@ class UnitOfWork:
         if not run.completion:
             raise Rollback
 
-    def _apply(self, run: Run, rows: list[Row] | None, *, flush: bool) -> None:
+    def _apply(self, run: Run, row: Row | None, *, flush: bool) -> None:
         """The flush makes an invalid change fail its own handler instead of the commit."""
         if flush:
             self._database.flush()
             if unflushed := _unflushed_result(run):
                 run.amend_completion(result=unflushed.store())
-        # The rows are gone after a rollback by the database, or on the driver's own connection.
-        if rows and run.completion and not self._table.mark_applied(rows, encode_result(run.completion.result)):
+        # The row is gone after a rollback by the database, or on the driver's own connection.
+        if row and run.completion and not self._table.mark_applied(row, encode_result(run.completion.result)):
             raise misconfigured(_ROLLED_BACK)
 
-    def _prepare_commit(self, rows: dict[Run, list[Row]], proofs: dict[Run, Row], transaction: Transaction) -> None:
+    def _prepare_commit(self, rows: dict[Run, Row], proofs: dict[Run, Row], transaction: Transaction) -> None:
         finished = [run for run in self._runs if run.completion]
         for run in filter(_unflushed_result, finished):
             with Guard(*self._database.handles()).applied():
                 self._apply(run, rows.get(run), flush=True)
-        self._table.delete([row.key_id for run, own in rows.items() if not run.completion for row in own])
-        applied = proofs | {run: own[0] for run, own in rows.items()}
+        self._table.delete([row.key_id for run, row in rows.items() if not run.completion])
+        applied = proofs | rows
         stable = {run: row for run, row in applied.items() if row.is_stable}
         # Read in every transaction, because a connection may switch between schemas.
         table_id = self._table.identity().attempt_id if stable else 0
