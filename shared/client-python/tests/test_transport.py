@@ -118,6 +118,20 @@ def test_the_timeout_covers_the_whole_response(connect):
         connect(url, deadline_ms=500).get_topic("t")
 
 
+@pytest.mark.parametrize(
+    "response",
+    [
+        OK + b'X-Content-Length: 1\r\ncontent-LENGTH: 7\r\nX-Id: Content-Length: 2\r\n\r\n{"a":1}',
+        OK + b'Content-Length: 7\r\nX-Folded: a\r\n b\r\n\r\n{"a":1}',
+        CHUNKED.replace(OK, OK + b"X-Id: 1\r\n"),
+    ],
+)
+def test_other_headers_do_not_change_where_a_response_ends(open_client: OpenClient, response: bytes) -> None:
+    with serving(response) as (url, accepted), open_client(url) as client:
+        assert client.get_topic("t") == client.get_topic("t") == {"a": 1}
+    assert len(accepted) == 1
+
+
 def test_a_response_without_a_length_ends_with_its_connection(open_client: OpenClient) -> None:
     with serving(OK + b'\r\n{"a"', b":1}", close=True) as (url, _), open_client(url) as client:
         assert client.get_topic("t") == {"a": 1}

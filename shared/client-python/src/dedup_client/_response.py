@@ -1,5 +1,6 @@
 """Parses HTTP/1.1 responses with h11, without I/O."""
 
+import re
 from functools import lru_cache
 
 import h11
@@ -11,6 +12,9 @@ HEAD_END = b"\r\n\r\n"
 
 # h11 accepts a response only after a request. All the methods that the client uses get the same kind of response.
 _REQUEST = h11.Request(method="GET", target="/", headers=[("host", "dedup")])
+
+# A well-formed header that does not say where the response or the connection ends. h11 judges all other lines.
+_OTHER_HEADER = re.compile(rb"\r\n(?!(?i:content-length|transfer-encoding|connection):)[\w-]++:[ -~]*+(?=\r\n\w|\Z)")
 
 
 class ResponseParser:
@@ -35,12 +39,13 @@ class ResponseParser:
             raise ValueError("invalid HTTP response" if data else "the connection closed before the response was complete") from None
 
     def _read_whole(self, data: bytes) -> Reply | None:
+        """Reads a success that arrived in one piece. It omits the headers, because the client needs only those of an error."""
         head, end, body = data.partition(HEAD_END)
-        if end and head.startswith(b"HTTP/1.1 200 ") and (parsed := _parse_head(head)):
-            headers, length, keep_alive = parsed
+        if end and head.startswith(b"HTTP/1.1 200 ") and (framing := _parse_framing(_OTHER_HEADER.sub(b"", head))):
+            length, keep_alive = framing
             if len(body) == length:
                 self.keep_alive = keep_alive
-                return Reply(200, dict(headers), body)
+                return Reply(200, {}, body)
         return None
 
     def _read_part(self, parser: h11.Connection, data: bytes) -> Reply | None:
@@ -62,11 +67,11 @@ class ResponseParser:
         return None
 
 
-@lru_cache(maxsize=32)
-def _parse_head(head: bytes) -> tuple[dict[str, str], int, bool] | None:
-    """Returns the headers, the body's length and whether the connection stays open, if the head determines them.
+@lru_cache(maxsize=256)
+def _parse_framing(head: bytes) -> tuple[int, bool] | None:
+    """Returns the body's length and whether the connection stays open, if the head determines them.
 
-    Parsing is the most expensive part of a request, and most heads differ only in the second of their date.
+    Parsing is the most expensive part of a request, and heads without their other headers differ only in the length.
     """
     parser = _new_parser()
     parser.receive_data(head + HEAD_END)
@@ -76,7 +81,7 @@ def _parse_head(head: bytes) -> tuple[dict[str, str], int, bool] | None:
     headers = _headers(response)
     if "content-length" not in headers or "transfer-encoding" in headers:
         return None
-    return headers, int(headers["content-length"]), parser.our_state is h11.DONE
+    return int(headers["content-length"]), parser.our_state is h11.DONE
 
 
 def _new_parser() -> h11.Connection:
