@@ -3,7 +3,7 @@
 import asyncio
 import os
 import ssl
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from functools import cache, partial
@@ -34,7 +34,7 @@ class AsyncTransport:
             tls()
         self._open_httpx = partial(_http.open_client, httpx.AsyncClient, supplied, tls)
         direct = [url for url in urls if supplied is None and is_direct(url)]
-        self._new_pools = lambda: [AsyncPool(url, tls) for url in direct]
+        self._new_pools: Callable[[], list[AsyncPool]] = lambda: [AsyncPool(url, tls) for url in direct]
         self._by_loop: PerProcess[_ByLoop] = PerProcess(dict)
 
     async def send(self, step: Send) -> Reply | NoReply:

@@ -66,10 +66,13 @@ class AsyncConnection(asyncio.Protocol):
 
     @classmethod
     async def open(cls, host: str, port: int, tls: ssl.SSLContext | None, timeout_s: float) -> Self:
-        async with asyncio.timeout(timeout_s):
-            _, connection = await asyncio.get_running_loop().create_connection(
-                cls, host, port, ssl=tls, happy_eyeballs_delay=NEXT_ADDRESS_S
-            )
+        loop = asyncio.get_running_loop()
+        try:
+            async with asyncio.timeout(timeout_s):
+                _, connection = await loop.create_connection(cls, host, port, ssl=tls, happy_eyeballs_delay=NEXT_ADDRESS_S)
+        except TimeoutError:
+            # asyncio's own error has no text.
+            raise TimeoutError("timed out") from None
         return connection
 
     def is_usable(self) -> bool:
