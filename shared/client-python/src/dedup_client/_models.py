@@ -3,11 +3,11 @@
 import dataclasses
 import sys
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing, nullcontext
 from typing import Any
 
-from ._values import is_django_model, is_mapped, is_model
+from ._values import SCALARS, is_django_model, is_mapped, is_model
 
 _CONTAINERS = list, tuple, set, frozenset, deque
 
@@ -36,14 +36,23 @@ def find(value: object) -> list[Any]:
     """Returns the ORM objects in a value, in its containers, and in its dataclasses and Pydantic models."""
     pending: deque[Any] = deque([value] if "sqlalchemy.orm" in sys.modules or "django.db.models" in sys.modules else [])
     seen: dict[int, Any] = {}
+    found = []
     while pending:
         if id(item := pending.popleft()) not in seen:
             seen[id(item)] = item
-            if isinstance(item, Mapping) or _has_fields(item):
-                pending += [] if is_instance(item) else (item if isinstance(item, Mapping) else _fields(item)).values()
-            elif isinstance(item, _CONTAINERS):
-                pending += item
-    return list(filter(is_instance, seen.values()))
+            if type(item) not in (dict, list) and is_instance(item):
+                found.append(item)
+            else:
+                pending += [part for part in _parts(item) if type(part) not in SCALARS]
+    return found
+
+
+def _parts(value: object) -> Iterable[Any]:
+    if isinstance(value, (dict, Mapping)):
+        return value.values()
+    if _has_fields(value):
+        return _fields(value).values()
+    return value if isinstance(value, _CONTAINERS) else ()
 
 
 def as_references(value: Any) -> Any:

@@ -263,7 +263,9 @@ class Run:
         stored = None if value is NO_RESULT else StoredResult.of(value)
         if stored is not None and (stored is value or stored.status is not None):
             # Its fields come from the application. Fail here instead of in a request that other messages share.
-            json.dumps(stored.write())
+            # A body of bytes cannot fail, and may be large.
+            fields = stored.write()
+            json.dumps(fields | {"body": None} if type(stored.body) is bytes else fields)
         return stored
 
 

@@ -4,22 +4,28 @@ import dataclasses
 import json
 import sys
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
+from functools import lru_cache
 from pathlib import PurePath
 from typing import Any
 from uuid import UUID
 
 TAG = "$dedup"
 """Marks a stored value that is not plain JSON."""
+SCALARS = frozenset((type(None), bool, int, float, str))
+"""The exact types that JSON takes as they are. Testing for them inline saves a call for most items of a large result."""
 
 
-def extends(cls: type, module: str, name: str) -> bool:
-    """Returns whether `cls` derives from a class of an optional library."""
+def _extends(cls: type, module: str, name: str) -> bool:
     base = getattr(sys.modules.get(module), name, None)
     return base is not None and issubclass(cls, base)
+
+
+extends: Callable[[type, str, str], bool] = lru_cache(maxsize=4096)(_extends)
+"""Returns whether a class derives from the class with this module and name, in an optional library. No later import can change that."""
 
 
 def is_model(cls: type) -> bool:
@@ -44,9 +50,11 @@ def to_json(value: Any) -> Any:
         case None | str() | int() | float():
             return value
         case Mapping():
-            return {to_json(key): to_json(item) for key, item in value.items()}
+            return {
+                key if type(key) is str else to_json(key): item if type(item) in SCALARS else to_json(item) for key, item in value.items()
+            }
         case list() | tuple() | deque():
-            return [to_json(item) for item in value]
+            return [item if type(item) in SCALARS else to_json(item) for item in value]
         case set() | frozenset():
             return sorted((to_json(item) for item in value), key=json.dumps)
         case Decimal() | UUID() | PurePath():

@@ -29,6 +29,11 @@ _TEXT_TYPES = {
 _COLLECTIONS: dict[str, Any] = {cls.__name__: cls for cls in (tuple, set, frozenset, deque)}
 _MAPPINGS: dict[str, Any] = {cls.__name__: cls for cls in (dict, frozendict, OrderedDict, Counter)}
 _DEFAULT_FACTORIES: dict[str, Any] = {cls.__name__: cls for cls in (int, float, str, list, set, dict, Decimal)}
+# Floats are missing, because JSON has no infinity or NaN.
+_UNCHANGED = frozenset((type(None), str, int, bool))
+_ONLY_STR = frozenset((str,))
+# Unescaped text needs less of the size limit. `_encode` has already failed on a circular value.
+_encode_json = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, check_circular=False).encode
 
 
 class Serializer(Protocol):
@@ -59,9 +64,8 @@ class TypedJson:
 
     def dumps(self, value: Any, /) -> str:
         """Encodes a value as JSON with type tags. Raises `TypeError` for an unsupported type."""
-        encoded = self._encode(value)
-        # Unescaped text needs less of the size limit. Only lone surrogates need escapes.
-        return json.dumps(encoded, separators=(",", ":"), ensure_ascii=False).encode(errors="backslashreplace").decode()
+        # Only lone surrogates need escapes.
+        return _encode_json(self._encode(value)).encode(errors="backslashreplace").decode()
 
     def loads(self, data: bytes, /, sessions: Sequence[Any] = ()) -> Any:
         """Rebuilds a value from the output of `dumps`. It loads SQLAlchemy's objects through the one session in `sessions`."""
@@ -70,12 +74,12 @@ class TypedJson:
 
     def _encode(self, value: Any) -> Any:
         cls = type(value)
-        if value is None or cls in (str, int, bool) or (cls is float and math.isfinite(value)):
+        if cls in _UNCHANGED or (cls is float and math.isfinite(value)):
             return value
         if cls is list:
-            return [self._encode(item) for item in value]
-        if cls is dict and TAG not in value and all(type(key) is str for key in value):
-            return {key: self._encode(item) for key, item in value.items()}
+            return [item if type(item) in _UNCHANGED else self._encode(item) for item in value]
+        if cls is dict and TAG not in value and _ONLY_STR.issuperset(map(type, value)):
+            return {key: item if type(item) in _UNCHANGED else self._encode(item) for key, item in value.items()}
         try:
             return {TAG: self._encode(_split_builtin(value) or self._split_object(value))}
         except TypeError:
