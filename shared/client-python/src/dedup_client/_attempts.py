@@ -11,7 +11,6 @@ import threading
 import time
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextvars import ContextVar
-from copy import copy
 from dataclasses import dataclass
 from typing import Any
 
@@ -109,7 +108,9 @@ class Settings:
         """Returns the settings for one call with these deadlines. The program's own deadline takes precedence, within their total."""
         if deadlines is None or (self._has_own_deadline and deadlines.total_s is None):
             return self
-        settings = copy(self)
+        # `copy.copy` takes several times as long.
+        settings = object.__new__(Settings)
+        settings.__dict__ = self.__dict__.copy()
         if self._has_own_deadline:
             deadlines = deadlines._replace(known_outage_s=deadlines.first_s)
         if not self._has_own_deadline or self.deadline_s > deadlines.first_s:

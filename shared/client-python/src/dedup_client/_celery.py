@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
-from functools import cache
+from functools import cache, cached_property
 from typing import Any
 
 from ._renewal import wait_for_completions
@@ -55,16 +55,20 @@ class Task:
         limit_s = min(next(filter(None, limits), math.inf) for limits in candidates)
         self.spare_s: float = max(started + limit_s - now, 0) / 2
         """How long the call may be blocked. The other half of the time that is left belongs to the work."""
-        visibility_timeout_s = float((task.app.conf.broker_transport_options or {}).get("visibility_timeout") or math.inf)
-        self._hold_s = min(HOLD_S_MAX, VISIBILITY_TIMEOUT_SHARE * visibility_timeout_s)
-        """How long the worker may keep the message. That includes its delay, and its wait behind other blocked tasks."""
+        self._spare_until = now + self.spare_s
         received_at = task.request.get(_RECEIVED_FIELD)
-        held_s = time.time() - received_at if received_at else now - started
-        self._leave_at = now + min(self.spare_s, self._hold_s - held_s)
+        self._held_since = now - (time.time() - received_at) if received_at else started
+
+    @cached_property
+    def _hold_s(self) -> float:
+        """How long the worker may keep the message. That includes its delay, and its wait behind other blocked tasks."""
+        visibility_timeout_s = float((self._task.app.conf.broker_transport_options or {}).get("visibility_timeout") or math.inf)
+        return min(HOLD_S_MAX, VISIBILITY_TIMEOUT_SHARE * visibility_timeout_s)
 
     def must_leave(self, within_s: float) -> bool:
         """Whether a time limit, the broker or a shutdown would end a task that went on waiting."""
-        return time.monotonic() + within_s >= self._leave_at or bool(_Worker.stopping and _Worker.stopping[0])
+        leave_at = min(self._spare_until, self._held_since + self._hold_s)
+        return time.monotonic() + within_s >= leave_at or bool(_Worker.stopping and _Worker.stopping[0])
 
     def postpone(self, error: IdempotencyError, verify_in_s: float) -> BaseException:
         """Returns the exception with which to leave the task, so that it is sent again, at the latest when it may verify its key."""

@@ -18,7 +18,7 @@ from ._missing_ids import find_missing_id
 from ._outage import FAIL_FAST
 from ._outcomes import Ended, Run, record
 from ._owner import default_owner
-from ._renewal import TICK_S, Sender, confirm, full_backlog, identity, own_work, unrecorded_completion
+from ._renewal import TICK_S, Sender, confirm, full_backlog, has_own_work, identity, own_work, unrecorded_completion
 from ._transactions.refusals import repeat as repeat_refusal
 from ._verifying import Verifier, VerifyingRun, as_hold
 from ._web.claims import HttpClaim
@@ -72,9 +72,10 @@ class Claiming:
         raise NotImplementedError
 
     def refuse_open_transaction(self) -> None:
-        _transactions.install()
         if claims := [claim for claim in self._claims.values() if claim.join_transaction]:
             _transactions.refuse_open_transaction(fixes=self.fixes)
+        else:
+            _transactions.install()
         for claim in claims:
             repeat_refusal(identity(self._settings, self._topic, claim))
 
@@ -132,6 +133,8 @@ class Claiming:
 
     def _keep_back(self) -> Steps[dict[int, Refusal | Problem]]:
         """Returns, by index, the keys that this process still has. After an outage, a claim would take over their expired leases."""
+        if not (has_own_work() or _withdrawals.has_pending()):
+            return {}
         unsettled = yield from self._complete_earlier()
         unsettled |= yield from self._withdraw_earlier({n: claim for n, claim in self._claims.items() if n not in unsettled})
         overdue = {n: verdict for n, claim in self._claims.items() if (verdict := self._overdue_verdict(claim))}

@@ -10,14 +10,15 @@ from itertools import chain, islice
 from subprocess import Popen
 from typing import Any
 
-from ._values import extends
+from ._values import SCALARS, extends
+from .results import StoredResult
 
 READ_AHEAD_ITEMS_MAX = 100_000
 
 _LAZY_MODULES = "itertools", "asyncio.tasks", "multiprocessing.pool"
-_SCALARS = frozenset((type(None), bool, int, float, str, bytes))
+_FINISHED = SCALARS | {bytes, StoredResult}
 _CONTAINERS = frozenset((list, tuple, set, dict, frozendict))
-_PLAIN = _SCALARS | _CONTAINERS
+_PLAIN = _FINISHED | _CONTAINERS
 
 
 class NotAResult(TypeError):
@@ -29,7 +30,7 @@ def resolve(value: Any, has_effect: Callable[[], bool] = lambda: False) -> Any:
 
     If the handler is known to have had an effect, it must not run again, so a lazy iterator is read into a list instead.
     """
-    if type(value) in _SCALARS:
+    if type(value) in _FINISHED:
         return value
     while isinstance(value, Future) or (isinstance(value, asyncio.Future) and value.done()):
         value = value.result()
@@ -41,6 +42,8 @@ def resolve(value: Any, has_effect: Callable[[], bool] = lambda: False) -> Any:
 
 async def resolve_async(value: Any, has_effect: Callable[[], bool] = lambda: False) -> Any:
     """Like `resolve`, but awaits any awaitable."""
+    if type(value) in _FINISHED:
+        return value
     while isinstance(value, Future) or inspect.isawaitable(value):
         result = await (asyncio.wrap_future(value) if isinstance(value, Future) else value)
         # Some ORM models and connection pools are awaitables that return themselves.

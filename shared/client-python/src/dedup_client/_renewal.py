@@ -88,6 +88,12 @@ def identity(settings: Settings, topic: str, claim: Claim) -> Hashable:
     return settings.urls[0], topic, str(claim.group or "default"), str(claim.key)
 
 
+def has_own_work() -> bool:
+    """Whether `own_work` can find any key."""
+    timer = _timer.get()
+    return bool(timer.running or timer.completing)
+
+
 def own_work(settings: Settings, topic: str, claim: Claim) -> Work | None:
     """Returns the work for which this process still extends the key's lease, or tries to complete the key."""
     running = _timer.get().running

@@ -41,6 +41,7 @@ class Replayer:
 
     def __init__(self, function: Callable[..., Any], topic: str, serializer: Serializer | None) -> None:
         self.name = full_name(function if hasattr(function, "__qualname__") else type(function))
+        self._quoted_name = quote(self.name)
         self._topic = topic
         self._serializer = serializer or TypedJson(function)
         self._returns_none = signature_of(function).return_annotation in (None, "None")
@@ -50,12 +51,12 @@ class Replayer:
         try:
             body = json.dumps(_control_flow.to_data(signal))
         except Exception:
-            return StoredResult(headers={_FUNCTION_HEADER: quote(self.name)})
-        return StoredResult(b"null", "application/json", None, {_FUNCTION_HEADER: quote(self.name), _RAISED_HEADER: quote(body)})
+            return StoredResult(headers={_FUNCTION_HEADER: self._quoted_name})
+        return StoredResult(b"null", "application/json", None, {_FUNCTION_HEADER: self._quoted_name, _RAISED_HEADER: quote(body)})
 
     def store(self, value: object, view: View) -> StoredResult:
         """Never raises, because the function has finished. A result without a media type marks a value that could not be encoded."""
-        headers = {_FUNCTION_HEADER: quote(self.name)}
+        headers = {_FUNCTION_HEADER: self._quoted_name}
         try:
             data = self._serializer.dumps(view.to_store(value) if isinstance(self._serializer, TypedJson) else value)
             if injected := view.injected_state():
@@ -82,7 +83,7 @@ class Replayer:
             # A handler that made this call must not take the failure for its own.
             vars(failure)["_innermost_start"] = time.perf_counter()
             raise failure
-        author = unquote(stored.headers.get(_FUNCTION_HEADER, ""))
+        author = stored.headers.get(_FUNCTION_HEADER, "")
         if raised := stored.headers.get(_RAISED_HEADER):
             raise self._load_signal(raised)
         if duplicate.returned_none:

@@ -44,6 +44,10 @@ def start(withdrawal: Withdrawal) -> None:
     _backlog.get().add(withdrawal)
 
 
+def has_pending() -> bool:
+    return bool(_backlog.get().by_key)
+
+
 def pending(settings: Settings, topic: str, claim: Claim) -> Sequence[Withdrawal]:
     by_key = _backlog.get().by_key
     return by_key.get(identity(settings, topic, claim), ()) if by_key else ()

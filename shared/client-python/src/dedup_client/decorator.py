@@ -24,6 +24,7 @@ from ._selectors import MESSAGE_ERRORS, CompositeKey, Selector, compile_key, com
 from ._signatures import signature_of
 from ._transactions.sqlalchemy import sessions_of
 from ._transactions.writes import has_written, running
+from ._values import SCALARS
 from ._verifying import parse_verifier, with_arguments_of
 from ._views import View
 from ._waiting import Wait, WhenBlocked
@@ -41,6 +42,7 @@ from .results import StoredResult
 from .serializers import Serializer
 from .verification import Happened, NotHappened
 
+_PLAIN_ARGUMENTS = SCALARS | {bytes, dict, list, tuple}
 _LOCAL_FIELDS = "claim_deadlines", "end_deadlines", "is_cancelled"
 _NEEDS_WHEN_BLOCKED = (
     "@idempotent needs when_blocked, which says what a call does while its key is busy or the service is unavailable. "
@@ -301,7 +303,9 @@ class _Decorated:
 class _Call:
     def __init__(self, decorated: _Decorated, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
         self._decorated, self._replayer = decorated, decorated.replayer
-        self._view = View(decorated.function, arguments := (*args, *kwargs.values()), decorated.policy.webhook)
+        # Only these can be a session, an ORM object or a response.
+        self._objects = [argument for argument in (*args, *kwargs.values()) if type(argument) not in _PLAIN_ARGUMENTS]
+        self._view = View(decorated.function, self._objects, decorated.policy.webhook)
         self._signal: Exception | None = None
         self._has_started = self._wants_retry = False
         self._wait = decorated.new_wait()
@@ -310,7 +314,6 @@ class _Call:
         self.inbox = decorated.mode(*args, **kwargs) if decorated.mode else None
         self._callers_connections = _waiting.open_django_connections() if self.inbox and self.inbox.session is None else None
         self.rows_to_refresh: returned_rows.Loaded = []
-        self._arguments = arguments
 
     def _store_after_flush(self) -> StoredResult:
         # Any other caller may go on with the session, and would take refreshed values for current ones.
@@ -320,7 +323,7 @@ class _Call:
     @contextmanager
     def running(self, work: Work) -> Iterator[None]:
         self._has_started = True
-        for session in sessions_of(self._arguments):
+        for session in sessions_of(self._objects):
             running()[-1].add_session(session, before_handler=True)
         token = _work.set(work)
         try:
@@ -343,7 +346,7 @@ class _Call:
         """Refuses an open transaction. That postpones a Celery task, and so does its time limit before the function has started."""
         try:
             if self.inbox is None and self.claim.join_transaction:
-                _transactions.refuse_open_transaction(self._arguments)
+                _transactions.refuse_open_transaction(self._objects)
             yield
         except Exception as error:
             if not self._has_started and isinstance(error, ConfigurationError) and error.code == _transactions.OPEN_TRANSACTION:
@@ -415,7 +418,7 @@ class _Call:
         return self._replayer.store(self.value, self._view) if self._signal is None else self._replayer.store_signal(self._signal)
 
     def replay(self, duplicate: Duplicate) -> None:
-        sessions = sessions_of([self.inbox.session] if self.inbox else self._arguments)
+        sessions = sessions_of([self.inbox.session] if self.inbox else self._objects)
         self.value = self._replayer.replay(duplicate, self._view, sessions)
 
     async def replay_async(self, duplicate: Duplicate) -> None:
