@@ -1,9 +1,9 @@
 #!/bin/sh
-# Compares a client's throughput with AWS Lambda Powertools. Exits with 1 if a target is missed.
+# Compares a client's throughput with AWS Lambda Powertools, and Python's also with DBOS. Exits with 1 if a target is missed.
 #
 #     DEDUP_BIN=target/release/dedup sh tests/clients/speed/run.sh python|typescript [--rounds N] [--messages N]
 #
-# Use a release build on an idle machine. Both stores write to TMPDIR, which should be on a real disk.
+# Use a release build on an idle machine. All stores write to TMPDIR, which should be on a real disk.
 set -eu
 cd "$(dirname "$0")/../../.."
 . tests/support/lib.sh
@@ -33,5 +33,7 @@ spawn "$work/redis.log" redis-server --bind 127.0.0.1 --port "$redis_port" --dir
 wait_until_ready grep -q 'Ready to accept' "$work/redis.log"
 
 start_dedup 127.0.0.1:0
+# shellcheck disable=SC1091  # written by `dedup start`
+[ "$interpreter" != python ] || . "$work/dedup/main/env.sh"
 
 within 900 "$interpreter" "tests/clients/speed/$script" "http://$address" "$redis_port" "$@"
