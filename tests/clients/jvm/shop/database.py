@@ -11,8 +11,8 @@ from testkit import AppPostgres, Dedup, MySql
 from . import EXAMPLE, REPOSITORY
 
 INBOX = REPOSITORY / "shared/spring-boot-starter/src/main/resources/dedup/inbox"
-# Selects one of the two rows of each key.
-ONE_ROW_PER_KEY = f"FROM dedup_inbox WHERE prune_at_ms < {2**62}"
+# Leaves out the two rows that describe the table.
+KEY_ROWS = f"FROM dedup_inbox WHERE prune_at_ms < {2**63 - 1}"
 ACCOUNTS = [f"account-{number}" for number in range(1, 17)]
 
 

@@ -11,7 +11,7 @@ from testkit import AppPostgres, Dedup, MySql
 from testkit.brokers import Kafka
 
 from . import CheckError
-from .database import ONE_ROW_PER_KEY, Database, MySqlDatabase, create_database
+from .database import KEY_ROWS, Database, MySqlDatabase, create_database
 from .rounds import Round, add_counts, listeners
 
 SERVERS: dict[str, type[MySql | AppPostgres]] = {"mysql": MySql, "postgres": AppPostgres}
@@ -43,14 +43,14 @@ def parse_arguments() -> argparse.Namespace:
 
 def create_aged_tables(database: Database, keys: int) -> None:
     """Fills copies of both tables in random key order, as traffic does. No row is due."""
-    now, rows = int(time.time() * 1000), 2 * keys
-    values = f"n, {now - DAY_MS} + n, {now} + n, {now + DAY_MS} + n + n % 2 * {STABLE_OFFSET}, NULL"
+    now = int(time.time() * 1000)
+    values = f"n, {now - DAY_MS} + n, {now} + n, {STABLE_OFFSET + now + DAY_MS} + n, NULL"
     if isinstance(database, MySqlDatabase):
         numbers = "WITH RECURSIVE s (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < {})"
         statements = [
             *(f"CREATE TABLE aged_{table} LIKE {table}" for table in TABLES),
-            f"SET cte_max_recursion_depth = {rows}",
-            f"INSERT INTO aged_dedup_inbox {numbers.format(rows)}"
+            f"SET cte_max_recursion_depth = {keys}",
+            f"INSERT INTO aged_dedup_inbox {numbers.format(keys)}"
             f" SELECT unhex(left(sha2(n, 256), 32)), {values} FROM s",
             f"INSERT INTO aged_seen {numbers.format(keys)} SELECT left(sha2(n, 256), 36) FROM s",
             "ANALYZE TABLE aged_dedup_inbox, aged_seen",
@@ -59,7 +59,7 @@ def create_aged_tables(database: Database, keys: int) -> None:
         statements = [
             *(f"CREATE TABLE aged_{table} (LIKE {table} INCLUDING ALL)" for table in TABLES),
             f"INSERT INTO aged_dedup_inbox SELECT decode(md5(n::text), 'hex'), {values}"
-            f" FROM generate_series(1, {rows}) AS n",
+            f" FROM generate_series(1, {keys}) AS n",
             f"INSERT INTO aged_seen SELECT md5(n::text)::uuid FROM generate_series(1, {keys}) AS n",
             "VACUUM ANALYZE aged_dedup_inbox, aged_seen",
         ]
@@ -82,14 +82,14 @@ def measure(database: Database, run: Round, payments: int, rounds: int) -> list[
     """Returns the rates by round, after checking that each payment was recorded once."""
     for mode in MODES:
         database.query(f"TRUNCATE TABLE payments_{mode}")
-    [(before,)] = database.query(f"SELECT count(*) {ONE_ROW_PER_KEY}")
+    [(before,)] = database.query(f"SELECT count(*) {KEY_ROWS}")
     rates = [run(payments) for _ in range(rounds)]
     total = payments * rounds
     for mode in MODES:
         [found] = database.query(f"SELECT count(*), count(DISTINCT id) FROM payments_{mode}")
         if found != (total, total):
             raise CheckError(f"{mode} has (rows, ids) = {found} for {total} payments")
-    [(after,)] = database.query(f"SELECT count(*) {ONE_ROW_PER_KEY}")
+    [(after,)] = database.query(f"SELECT count(*) {KEY_ROWS}")
     if after - before != total:
         raise CheckError(f"the inbox gained {after - before} keys for {total} payments")
     return rates

@@ -4,7 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection
 
 from . import CheckError
-from .database import ACCOUNTS, ONE_ROW_PER_KEY
+from .database import ACCOUNTS, KEY_ROWS
 from .deployment import Deployment
 from .records import Records
 from .traffic import Event
@@ -59,7 +59,7 @@ def verify(deployment: Deployment, events: list[Event], records: Records) -> str
 
 def _verify_inbox(deployment: Deployment, events: list[Event], records: Records) -> str:
     """Counts the redeliveries that passed the claim, and that only the inbox stopped."""
-    rows = deployment.database.query(f"SELECT granted_at_ms {ONE_ROW_PER_KEY}")
+    rows = deployment.database.query(f"SELECT granted_at_ms {KEY_ROWS}")
     if len(rows) != len(events):
         raise CheckError(f"the inbox has {len(rows)} rows for {len(events)} events")
     latest = [records.get(deployment.group, event.id) for event in events]

@@ -43,7 +43,7 @@ final class Inbox {
         List<InboxRow> rows = List.of(new InboxRow(id, 1, 0, null, pruneAtMs(), null));
         inTransaction(true, table -> {
             boolean isUnique = table.insert(rows) == 1 && table.insert(rows) == 0;
-            table.storeResult(rows, new StoredResult(null, null));
+            table.storeResult(rows.getFirst(), new StoredResult(null, null));
             isUnique &= table.lock(List.of(id)).containsKey(id);
             if (isUnique) return null;
             table.delete(List.of(id));

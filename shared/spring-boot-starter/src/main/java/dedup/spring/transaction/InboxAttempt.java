@@ -12,9 +12,11 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.NavigableMap;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
+import java.util.stream.Stream;
 import org.springframework.jdbc.UncategorizedSQLException;
 import org.springframework.transaction.UnexpectedRollbackException;
 
@@ -52,10 +54,15 @@ final class InboxAttempt implements KeyStore.Attempt {
         keys.forEach((position, key) -> {
             if (ids.add(key.row().id())) running.put(position, key);
         });
+        Map<String, InboxRow> claimRows = table.readBeforeMethod(claimRowIds(), transaction.isCallers());
         List<InboxRow> pending = missingRows();
-        for (int round = 0; !pending.isEmpty() && table.insert(pending) < pending.size(); round++) {
+        for (int round = 0; !pending.isEmpty(); round++) {
+            if (table.insert(pending) == pending.size() && claimRows.isEmpty()) break;
             if (round == ROUNDS_MAX) throw new SQLException("the table neither accepts nor returns a key");
-            resolveConflicts(table.lock(pending.stream().map(InboxRow::id).toList()), service);
+            Map<String, InboxRow> found = new HashMap<>(claimRows);
+            found.putAll(table.lock(pending.stream().map(InboxRow::id).toList()));
+            resolveConflicts(found, service);
+            claimRows = Map.of();
             pending = missingRows();
         }
         running.forEach((position, key) -> {
@@ -65,22 +72,33 @@ final class InboxAttempt implements KeyStore.Attempt {
         claims.decidedByInbox(this);
     }
 
+    /** These rows need no lock, because the stable row makes the workers of all releases since 0.3.0 take turns. */
+    private List<String> claimRowIds() {
+        return running.values().stream()
+                .map(InboxKey::claimRowId)
+                .filter(Objects::nonNull)
+                .toList();
+    }
+
     private List<InboxRow> missingRows() {
         return running.values().stream()
-                .flatMap(key -> key.rows().stream())
+                .map(InboxKey::row)
                 .filter(row -> !inserted.contains(row.id()))
                 .toList();
     }
 
     private void resolveConflicts(Map<String, InboxRow> found, ServiceKeyStore service) throws SQLException {
         Map<Integer, List<InboxRow>> conflicts = new TreeMap<>();
-        running.forEach((position, key) -> key.rows().forEach(own -> {
-            InboxRow row = found.get(own.id());
-            if (row == null) return;
-            if (row.attemptId() == own.attemptId()) inserted.add(row.id());
-            else
-                conflicts.computeIfAbsent(position, unused -> new ArrayList<>()).add(row);
-        }));
+        running.forEach((position, key) -> Stream.of(key.row().id(), key.claimRowId())
+                .map(found::get)
+                .filter(Objects::nonNull)
+                .forEach(row -> {
+                    if (row.attemptId() == key.row().attemptId()) inserted.add(row.id());
+                    else
+                        conflicts
+                                .computeIfAbsent(position, _ -> new ArrayList<>())
+                                .add(row);
+                }));
         Map<String, Optional<Instant>> forgottenAt = service.lastForgotten(conflicts.keySet().stream()
                 .map(running::get)
                 .filter(InboxKey::isGranted)
@@ -99,13 +117,13 @@ final class InboxAttempt implements KeyStore.Attempt {
             running.remove(position);
             verdicts.set(position, InboxLookup.skip(proof.get().result(), verdicts.get(position)));
             if (key.isGranted() && proof.get().isStable()) stableRows.put(position, proof.get());
-            key.rows().stream().map(InboxRow::id).filter(inserted::contains).forEach(obsolete::add);
+            if (inserted.contains(key.row().id())) obsolete.add(key.row().id());
         });
         table.delete(obsolete);
         obsolete.forEach(inserted::remove);
     }
 
-    /** The key at this position, if this attempt inserted its rows through the given connection. */
+    /** The key at this position, if this attempt inserted its row through the given connection. */
     Optional<InboxKey> insertedKey(int position, Connection current) {
         return Optional.ofNullable(current == connection ? running.get(position) : null);
     }
@@ -149,9 +167,9 @@ final class InboxAttempt implements KeyStore.Attempt {
      */
     private InboxRow finishRows(StoredResult result) {
         List<InboxRow> own =
-                running.isEmpty() ? List.of() : running.firstEntry().getValue().rows();
+                running.values().stream().limit(1).map(InboxKey::row).toList();
         try {
-            table.storeResult(own, result);
+            for (InboxRow row : own) table.storeResult(row, result);
             List<String> ids = own.stream().map(InboxRow::id).toList();
             Map<String, InboxRow> found = table.readWithIdentity(ids, transaction.isCallers());
             // A proxy may have sent a read without a lock to a replica.

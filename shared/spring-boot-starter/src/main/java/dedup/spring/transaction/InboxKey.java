@@ -1,30 +1,24 @@
 package dedup.spring.transaction;
 
 import java.time.Instant;
-import java.util.List;
 import java.util.Optional;
 
 /**
- * A key and the rows to insert for it. Their grant and expiry times come from the clock of the key's home.
+ * A key and the row to insert for it. The row's grant and expiry times come from the clock of the key's home.
  *
- * <p>The stable row has an id that does not depend on the service's data. The other row has the service's
- * {@code key_id}, which is the only id of a key that release 0.2.0 stored.
- *
- * @param rows the stable row comes first
+ * @param row the stable row, whose id does not depend on the service's data
+ * @param claimRowId the grant's {@code key_id}, which is the only id of a key that release 0.2.0 stored. Null unless the
+ *     key is granted
  * @param keptUntilMsMin null for a grant. Otherwise, rows that are pruned earlier belong to a previous life of the key
  */
-record InboxKey(String key, List<InboxRow> rows, Long keptUntilMsMin) {
-    InboxRow row() {
-        return rows.get(0);
-    }
-
+record InboxKey(String key, InboxRow row, String claimRowId, Long keptUntilMsMin) {
     boolean isGranted() {
         return keptUntilMsMin == null;
     }
 
-    /** This key, for a call that follows the one that inserted its rows. */
+    /** This key, for a call that follows the one that inserted its row. */
     InboxKey repeated() {
-        return new InboxKey(key, rows, row().keptUntilMs());
+        return new InboxKey(key, row, null, row.keptUntilMs());
     }
 
     /**
@@ -33,11 +27,11 @@ record InboxKey(String key, List<InboxRow> rows, Long keptUntilMsMin) {
      * rises if the first attempt after a forget fails.
      */
     boolean isProvenBy(InboxRow found, Optional<Instant> forgottenAt) {
-        long grantedAtMs = row().grantedAtMs();
+        long grantedAtMs = row.grantedAtMs();
         if (found.isExpiredAt(grantedAtMs)) return false;
         if (!isGranted()) return found.keptUntilMs() >= keptUntilMsMin;
-        // A forget-all changes the other row's id instead. An emptied service starts again at generation 0.
-        if (found.isStable() && row().generation() != 0 && found.generation() != row().generation()) return false;
+        // A forget-all changes a claim row's id instead. An emptied service starts again at generation 0.
+        if (found.isStable() && row.generation() != 0 && found.generation() != row.generation()) return false;
         return forgottenAt
                 .map(Instant::toEpochMilli)
                 .filter(atMs -> found.grantedAtMs() < atMs && atMs <= grantedAtMs)

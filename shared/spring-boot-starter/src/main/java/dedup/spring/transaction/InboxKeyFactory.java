@@ -9,7 +9,6 @@ import java.security.SecureRandom;
 import java.time.Instant;
 import java.util.HashMap;
 import java.util.HexFormat;
-import java.util.List;
 import java.util.Map;
 
 /** Turns the service's decisions into the rows of one attempt. */
@@ -37,29 +36,24 @@ final class InboxKeyFactory {
 
     InboxKey of(Grant grant) {
         Map<String, Object> fields = grant.raw();
-        InboxRow row = row((String) fields.get("key_id"), fields, pruneAtMs);
-        return new InboxKey(grant.key(), List.of(stableRow(fields, pruneAtMs), row), null);
+        return new InboxKey(grant.key(), stableRow(fields, pruneAtMs), (String) fields.get("key_id"), null);
     }
 
     /** The row must last as long as the key's receipt says, even if the retention is shorter by now. */
     InboxKey of(Refusal refusal, long keptUntilMs) {
         InboxRow row = stableRow(refusal.raw(), Math.max(pruneAtMs, keptUntilMs));
-        return new InboxKey((String) refusal.raw().get("key"), List.of(row), keptUntilMs);
+        return new InboxKey((String) refusal.raw().get("key"), row, null, keptUntilMs);
     }
 
     private InboxRow stableRow(Map<String, Object> fields, long keptUntilMs) {
         byte[] digest = sha256.digest((scope + fields.get("key")).getBytes(StandardCharsets.UTF_8));
-        return row(HexFormat.of().formatHex(digest, 0, 16), fields, InboxRow.STABLE_OFFSET + keptUntilMs);
-    }
-
-    private InboxRow row(String id, Map<String, Object> fields, long rowPruneAtMs) {
         long generation = fields.get("generation") instanceof Number number ? number.longValue() : 0;
         return new InboxRow(
-                id,
+                HexFormat.of().formatHex(digest, 0, 16),
                 generation << InboxRow.RANDOM_BITS | randomBits,
                 timeMs(fields.get("first_seen_at")),
                 timeMs(fields.get("expires_at")),
-                rowPruneAtMs,
+                InboxRow.STABLE_OFFSET + keptUntilMs,
                 null);
     }
 

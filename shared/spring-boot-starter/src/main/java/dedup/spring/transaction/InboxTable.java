@@ -131,6 +131,13 @@ final class InboxTable {
         return rows;
     }
 
+    /** Like {@link #read}, but leaves no snapshot for the method. Unless shared, the transaction must be unused. */
+    Map<String, InboxRow> readBeforeMethod(List<String> ids, boolean shared) throws SQLException {
+        Map<String, InboxRow> rows = read(ids, shared);
+        if (!shared && !postgres && !ids.isEmpty()) connection.rollback();
+        return rows;
+    }
+
     /** Reads the identity, if there is one, and rows that this transaction has inserted. See {@link #read}. */
     Map<String, InboxRow> readWithIdentity(List<String> ownIds, boolean shared) throws SQLException {
         List<String> ids = Stream.concat(ownIds.stream(), Stream.of(IDENTITY)).toList();
@@ -154,19 +161,18 @@ final class InboxTable {
     }
 
     /** @param result null to store none */
-    void storeResult(List<InboxRow> rowsOfOneKey, StoredResult result) throws SQLException {
+    void storeResult(InboxRow row, StoredResult result) throws SQLException {
         byte[] json = result == null ? null : result.serialize().getBytes(StandardCharsets.UTF_8);
-        if (json == null || json.length > RESULT_BYTES_MAX || rowsOfOneKey.isEmpty()) return;
-        List<String> ids = rowsOfOneKey.stream().map(InboxRow::id).toList();
-        List<Object> values = new ArrayList<>(List.of(json));
-        values.addAll(parameters(ids, rowsOfOneKey.get(0).attemptId()));
-        update("UPDATE " + byKey() + " SET result = ? WHERE " + anyOf(ids) + " AND attempt_id = ?", values);
+        if (json == null || json.length > RESULT_BYTES_MAX) return;
+        update(
+                "UPDATE " + byKey() + " SET result = ? WHERE key_id = ? AND attempt_id = ?",
+                List.of(json, HEX.parseHex(row.id()), row.attemptId()));
     }
 
     /**
      * Deletes by primary key, because a range delete in MySQL locks gaps and blocks inserts. Returns the count.
      *
-     * @param offset that of the stable rows, or zero for the others
+     * @param offset that of the stable rows, or zero for the claim rows of earlier releases
      */
     int prune(long offset, long nowMs, int limit) throws SQLException {
         String sql = "SELECT key_id, prune_at_ms FROM dedup_inbox WHERE prune_at_ms >= ? AND prune_at_ms < ?"

@@ -5,11 +5,20 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import dedup.client.Claim;
 import dedup.client.FailedForGoodException;
+import dedup.client.Grant;
+import dedup.client.ReleaseKind;
+import dedup.client.StoredResult;
 import dedup.spring.IdempotencyObserver.Outcome;
 import dedup.spring.Idempotent;
 import dedup.spring.MessageRejectedException;
 import dedup.spring.RetryLaterException;
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
+import java.time.Instant;
+import java.util.Arrays;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
@@ -67,6 +76,38 @@ abstract class InboxContract extends ApplicationTest {
         assertThat(work.attempts).containsExactly("a");
         assertThat(events.count(Outcome.PROCESSED)).isEqualTo(1);
         assertThat(events.count(Outcome.DUPLICATE)).isEqualTo(2);
+    }
+
+    /** Releases 0.3.0 and 0.4.0 find a key by the conflict on this row. */
+    @Test
+    void aKeyGetsOnlyItsStableRow() throws NoSuchAlgorithmException {
+        start();
+        deposits.one("a");
+
+        byte[] scoped = (name + "\0default\0eu:a").getBytes(StandardCharsets.UTF_8);
+        byte[] id = Arrays.copyOf(MessageDigest.getInstance("SHA-256").digest(scoped), 16);
+        long pruneAtMs = own.jdbc.queryForObject(
+                "SELECT prune_at_ms FROM dedup_inbox WHERE key_id = ?", Long.class, (Object) id);
+        assertThat(pruneAtMs - 7_000_000_000_000_000_000L).isGreaterThan(System.currentTimeMillis());
+        assertThat(own.inboxRows()).isEqualTo(1);
+    }
+
+    @Test
+    void aClaimRowOfAnEarlierReleasePreventsARepeatUntilItsKeyIsForgotten() {
+        start();
+        List.of("a", "b", "c").forEach(this::insertClaimRow);
+
+        assertThat(deposits.one("a")).isEqualTo("earlier");
+        String inCallers = application.getBean(TransactionTemplate.class).execute(_ -> deposits.one("b"));
+        assertThat(inCallers).isEqualTo("earlier");
+        deposits.all(List.of("new", "c"));
+        assertThat(work.attempts).containsExactly("new");
+        assertThat(Stream.of("a", "b", "c").map(this::verdict)).containsOnly("duplicate");
+
+        operate("forget", Map.of("key", "a"));
+        assertThat(depositWithoutCompletion("a")).isNotEqualTo("earlier").isEqualTo(deposits.one("a"));
+        assertThat(own.effects()).containsExactly("new", "a");
+        assertThat(own.inboxRows()).isEqualTo(4);
     }
 
     @Test
@@ -299,7 +340,7 @@ abstract class InboxContract extends ApplicationTest {
         Deposits brief = startApplication(JDBC, Deposits.class).getBean(Deposits.class);
         brief.all(IntStream.range(0, 520).mapToObj(Integer::toString).toList());
 
-        eventually(() -> assertThat(own.inboxRows()).isEqualTo(2));
+        eventually(() -> assertThat(own.inboxRows()).isEqualTo(1));
 
         brief.all(List.of("7"));
         assertThat(own.effects()).hasSize(521);
@@ -430,6 +471,21 @@ abstract class InboxContract extends ApplicationTest {
     String depositWithoutCompletion(String key) {
         work.during(key, () -> operate("force-release", Map.of("key", key)));
         return deposits.one(key);
+    }
+
+    /** Stores a key as release 0.2.0 did. Its next grant shows no earlier attempt, as after a restore of the service. */
+    void insertClaimRow(String key) {
+        Grant grant = (Grant) Servers.DEDUP.claim(name, Claim.of("eu:" + key));
+        Servers.DEDUP.release(grant.claimToken(), null, ReleaseKind.NOT_STARTED);
+        long grantedAtMs =
+                Instant.parse((String) grant.raw().get("first_seen_at")).toEpochMilli();
+        byte[] value = "\"earlier\"".getBytes(StandardCharsets.UTF_8);
+        own.jdbc.update(
+                "INSERT INTO dedup_inbox VALUES (?, 8242595043305725847, ?, NULL, ?, ?)",
+                HexFormat.of().parseHex((String) grant.raw().get("key_id")),
+                grantedAtMs,
+                grantedAtMs + 86_400_000,
+                new StoredResult(value, "application/json").serialize().getBytes(StandardCharsets.UTF_8));
     }
 
     /** Starts another worker on the key, and returns once it has sent its insert. */

@@ -60,7 +60,7 @@ final class InboxDatabase implements AutoCloseable {
         return jdbc.queryForList("SELECT body FROM effects ORDER BY id", String.class);
     }
 
-    /** Each key has two rows, and two more describe the table. */
+    /** Leaves out the two rows that describe the table. */
     int inboxRows() {
         return jdbc.queryForObject(
                 "SELECT count(*) FROM dedup_inbox WHERE prune_at_ms < ?", Integer.class, Long.MAX_VALUE);

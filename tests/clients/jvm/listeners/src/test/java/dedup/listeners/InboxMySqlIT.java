@@ -54,6 +54,20 @@ class InboxMySqlIT extends InboxContract {
     }
 
     @Test
+    void theSearchForEarlierRowsFixesNoSnapshotAndLocksNoOtherKey() {
+        start();
+        JdbcTemplate jdbc = application.getBean(JdbcTemplate.class);
+        work.during("a", () -> {
+            insertIntoEveryGap();
+            own.jdbc.update("INSERT INTO effects (body) VALUES ('later')");
+            assertThat(jdbc.queryForList("SELECT body FROM effects", String.class))
+                    .contains("later");
+        });
+
+        deposits.one("a");
+    }
+
+    @Test
     void aMissingRowLocksNoOtherKey() {
         createTopic(Map.of("max_attempts", 1));
         start();
@@ -76,13 +90,7 @@ class InboxMySqlIT extends InboxContract {
     @Test
     void aKeyThatAnOlderClientAppliedLocksNoOtherKey() {
         start();
-        Runnable restore = own.backUp();
-        depositWithoutCompletion("a");
-        Map<String, Object> claimRow = own.jdbc.queryForMap("SELECT * FROM dedup_inbox ORDER BY prune_at_ms LIMIT 1");
-        restore.run();
-        own.jdbc.update(
-                "INSERT INTO dedup_inbox VALUES (?, ?, ?, ?, ?, ?)",
-                claimRow.values().toArray());
+        insertClaimRow("a");
 
         application.getBean(TransactionTemplate.class).executeWithoutResult(status -> {
             application.getBean(JdbcTemplate.class).update("INSERT INTO effects (body) VALUES ('caller')");
