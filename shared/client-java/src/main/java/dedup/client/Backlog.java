@@ -44,7 +44,7 @@ final class Backlog {
         }
     }
 
-    private record Key(String topic, Object group, String key) {
+    record Key(String topic, Object group, String key) {
         static Key of(String topic, Claim claim) {
             return new Key(topic, Objects.requireNonNullElse(claim.members.get("group"), "default"), claim.key());
         }
@@ -137,8 +137,14 @@ final class Backlog {
         }
     }
 
-    /** Removes the oldest entry and those that fit into its request. */
     private synchronized List<Entry> take() {
+        List<Entry> batch = removeBatch(entries);
+        sending = !batch.isEmpty();
+        return batch;
+    }
+
+    /** Removes the oldest entry and those that fit into its request. */
+    static List<Entry> removeBatch(Deque<Entry> entries) {
         List<Entry> batch = new ArrayList<>();
         long bytes = 0;
         for (Iterator<Entry> rest = entries.iterator(); rest.hasNext() && batch.size() < BATCH_ITEMS_MAX; ) {
@@ -149,7 +155,6 @@ final class Backlog {
             rest.remove();
             bytes = total;
         }
-        sending = !batch.isEmpty();
         return batch;
     }
 

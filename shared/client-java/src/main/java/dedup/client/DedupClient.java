@@ -177,6 +177,7 @@ public final class DedupClient {
     }
 
     ClaimDecision claim(String topic, Claim claim, boolean forHandler) {
+        settings.completions.sendBefore(topic, List.of(claim));
         ClaimRequests requests = claimRequests(topic, forHandler);
         return applyHttpRules(requests, claim, requests.send(claim));
     }
@@ -198,6 +199,7 @@ public final class DedupClient {
     }
 
     List<Item<ClaimDecision>> claimBatch(String topic, List<Claim> claims, boolean forHandlers) {
+        settings.completions.sendBefore(topic, claims);
         ClaimRequests requests = claimRequests(topic, forHandlers);
         List<Item<ClaimDecision>> items = requests.sendBatch(claims);
         return IntStream.range(0, items.size()).<Item<ClaimDecision>>mapToObj(n -> {
@@ -224,6 +226,14 @@ public final class DedupClient {
      */
     public <T> OpenClaims openClaim(String topic, Claim claim, Handler<Verified<T>> verifier) {
         return OpenClaims.ofVerified(this, settings, topic, claim, Objects.requireNonNull(verifier, "verifier"));
+    }
+
+    /**
+     * Waits, up to the deadline of a call, for the completions that {@link OpenClaims#completeInBackground} has queued in this client and
+     * its copies. Returns how many are still unrecorded. Call it before the process exits.
+     */
+    public int flushCompletions() {
+        return settings.completions.flush(settings.deadline);
     }
 
     /**

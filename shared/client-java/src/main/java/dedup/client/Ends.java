@@ -144,7 +144,7 @@ final class Ends {
             LOG.log(Level.WARNING, "the service rejected a release: {0}", problem.code());
     }
 
-    /** Tries once more to send entries of the backlog that fit into one request. Returns one item per entry. */
+    /** Tries each URL once with entries that fit into one request. Returns one item per entry. */
     static List<Item<Settled>> resend(List<Backlog.Entry> entries) {
         if (entries.size() == 1) return List.of(resendAlone(entries.get(0)));
         Settings settings = entries.get(0).settings();

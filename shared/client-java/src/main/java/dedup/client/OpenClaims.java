@@ -12,6 +12,7 @@ import java.util.NavigableMap;
 import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ConcurrentSkipListMap;
+import java.util.function.Consumer;
 
 /**
  * The claims of one batch request. Their leases are renewed until they are completed, released or closed. Unlike
@@ -150,6 +151,26 @@ public final class OpenClaims implements AutoCloseable {
         List<Problem> problems = Ends.problems(ends.complete(completions, receiptsByToken, lease, settings.deadline));
         close();
         return problems;
+    }
+
+    /**
+     * Queues the completion of a single claim, to send it with others after 20 ms. A crash leaves the claim open, so use
+     * this only if an inbox row proves the work, and the topic does not hold expired claims. See
+     * {@link DedupClient#flushCompletions}.
+     *
+     * @param result what duplicates receive, or null
+     * @param onUnrecorded runs in another thread if the first request does not record the completion, and must not
+     *     throw; after an outage or a 401, the completion is retried
+     * @return false if the caller must call {@link #complete} instead: the claims are a batch, the result is over
+     *     64 KiB, half of the lease is over, or 1,000 queued completions are unrecorded
+     */
+    public boolean completeInBackground(StoredResult result, String inboxReceipt, Consumer<Problem> onUnrecorded) {
+        Grant grant = grants.get(0);
+        if (claims.size() != 1 || grant == null || lease.isOverdue()) return false;
+        var completion = new Completion(topic, claims.getFirst(), new End.Complete(grant.claimToken(), result, false));
+        if (!settings.completions.offer(settings, completion, inboxReceipt, lease, onUnrecorded)) return false;
+        close();
+        return true;
     }
 
     /**

@@ -19,6 +19,7 @@ final class Settings {
     final Outages outages;
     final LostClaims lostClaims;
     final Backlog backlog;
+    final CompletionQueue completions;
     HttpClient http;
     Tokens tokens = Tokens.fixed(null);
     Duration timeout = Duration.ofSeconds(10);
@@ -29,12 +30,14 @@ final class Settings {
     boolean storesErrorText;
     Supplier<String> traceparent = () -> null;
 
-    private Settings(List<String> urls, AtomicLongArray shunnedAt, Outages outages, LostClaims lostClaims, Backlog backlog) {
+    private Settings(List<String> urls, AtomicLongArray shunnedAt, Outages outages, LostClaims lostClaims, Backlog backlog,
+            CompletionQueue completions) {
         this.urls = urls;
         this.shunnedAt = shunnedAt;
         this.outages = outages;
         this.lostClaims = lostClaims;
         this.backlog = backlog;
+        this.completions = completions;
     }
 
     static Settings of(List<String> urls) {
@@ -44,14 +47,14 @@ final class Settings {
         AtomicLongArray shunnedAt = new AtomicLongArray(urls.size());
         IntStream.range(0, urls.size()).forEach(n -> shunnedAt.set(n, System.nanoTime() - SHUNNED_NS));
         List<String> bases = urls.stream().map(url -> url.replaceAll("/+$", "")).toList();
-        Settings settings = new Settings(bases, shunnedAt, new Outages(), new LostClaims(), new Backlog());
+        Settings settings = new Settings(bases, shunnedAt, new Outages(), new LostClaims(), new Backlog(), new CompletionQueue());
         // An upgrade to HTTP/2 would be asked for with each request. And an address where nobody is should not use up the next one's time.
         settings.http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).connectTimeout(Duration.ofSeconds(3)).build();
         return settings;
     }
 
     Settings with(Consumer<Settings> change) {
-        Settings copy = new Settings(urls, shunnedAt, outages, lostClaims, backlog);
+        Settings copy = new Settings(urls, shunnedAt, outages, lostClaims, backlog, completions);
         copy.http = http;
         copy.tokens = tokens;
         copy.timeout = timeout;

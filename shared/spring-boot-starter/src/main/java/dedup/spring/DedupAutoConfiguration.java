@@ -8,6 +8,7 @@ import dedup.spring.rabbit.RabbitContainers;
 import dedup.spring.rocketmq.RocketMqContainers;
 import dedup.spring.startup.StartupChecks;
 import dedup.spring.topic.TopicSetup;
+import dedup.spring.transaction.BackgroundCompletions;
 import dedup.spring.transaction.Inboxes;
 import dedup.spring.transaction.MethodTransaction;
 import dedup.spring.web.RequestThreads;
@@ -110,6 +111,11 @@ public class DedupAutoConfiguration {
     @Bean
     Inboxes dedupInboxes(DedupInboxProperties properties) {
         return new Inboxes(properties.retention());
+    }
+
+    @Bean
+    BackgroundCompletions dedupBackgroundCompletions(DedupInboxProperties properties) {
+        return new BackgroundCompletions(properties.retention());
     }
 
     @Bean

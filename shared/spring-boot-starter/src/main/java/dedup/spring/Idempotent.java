@@ -249,6 +249,9 @@ public @interface Idempotent {
          * or {@code MANDATORY}. {@code REQUIRES_NEW} is allowed except on a listener or a batch method, and occupies a
          * connection while the call waits. A call after a commit gets a new transaction, and thus a second connection.
          *
+         * <p>On a topic that retries, a single key may complete shortly after the call has returned, because its row
+         * proves the work.
+         *
          * <p>Each try of a retry annotation has its own transaction. A fallback runs outside the transaction, so let it
          * call another annotated method if its work must happen once.
          *

@@ -7,6 +7,7 @@ import dedup.spring.Idempotent;
 import dedup.spring.lifecycle.UnsafeSetupException;
 import dedup.spring.stream.StreamBinding;
 import dedup.spring.topic.TopicSetup;
+import dedup.spring.transaction.BackgroundCompletions;
 import dedup.spring.transaction.HeldKeys;
 import dedup.spring.transaction.InboxKeyStore;
 import dedup.spring.transaction.Inboxes;
@@ -143,7 +144,11 @@ public final class IdempotentMethod {
             store = mode == Idempotent.Mode.CLAIM
                     ? service
                     : new InboxKeyStore(
-                            service, transaction, beans.getBean(Inboxes.class).open(transaction.manager()), reporter);
+                            service,
+                            transaction,
+                            beans.getBean(Inboxes.class).open(transaction.manager()),
+                            reporter,
+                            beans.getBean(BackgroundCompletions.class));
         }
     }
 

@@ -1,6 +1,7 @@
 package dedup.spring.transaction;
 
 import dedup.client.ClaimDecision;
+import dedup.client.Grant;
 import dedup.client.Item;
 import dedup.client.OpenClaims;
 import dedup.client.Problem;
@@ -16,6 +17,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.function.Predicate;
 import java.util.stream.IntStream;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
@@ -29,6 +31,7 @@ public final class ClaimAttempt implements KeyStore.Attempt {
     private final Reporter reporter;
     private final Map<Integer, String> inboxReceipts = new HashMap<>();
     private boolean recorded = true;
+    private Predicate<Grant> mayCompleteLater = _ -> false;
 
     /** How many more keys run than are claimed. An inbox table can skip a granted key, and run a duplicate. */
     private int unclaimed;
@@ -98,8 +101,11 @@ public final class ClaimAttempt implements KeyStore.Attempt {
         return this;
     }
 
-    void decidedByInbox(InboxAttempt attempt) {
+    /** @param rule whether a grant may complete in the background, once its row is committed */
+    void decidedByInbox(InboxAttempt attempt, Predicate<Grant> rule) {
         own.noteInbox(attempt);
+        // A skipped key completes at once, because its earlier claim may have stayed open for long.
+        if (attempt.verdicts().equals(List.of(Verdict.RUN))) mayCompleteLater = rule;
         unclaimed = Collections.frequency(attempt.verdicts(), Verdict.RUN) - own.size();
     }
 
@@ -188,10 +194,20 @@ public final class ClaimAttempt implements KeyStore.Attempt {
 
     private void complete(StoredResult result, Outcome outcome) {
         int keys = forget();
-        List<Problem> problems = claims.complete(result, outcome == Outcome.FAILED, inboxReceipts);
-        recorded = problems.isEmpty();
-        reporter.unrecorded(problems);
+        if (outcome == Outcome.FAILED || !completeInBackground(result)) {
+            List<Problem> problems = claims.complete(result, outcome == Outcome.FAILED, inboxReceipts);
+            recorded = problems.isEmpty();
+            reporter.unrecorded(problems);
+        }
         reporter.outcome(outcome, keys);
+    }
+
+    /** Only a key with a receipt has a row. The client logs a completion that fails. */
+    private boolean completeInBackground(StoredResult result) {
+        return inboxReceipts.get(0) instanceof String receipt
+                && decisions().get(0) instanceof Grant grant
+                && mayCompleteLater.test(grant)
+                && claims.completeInBackground(result, receipt, _ -> reporter.outcome(Outcome.UNRECORDED, 1));
     }
 
     private int countRun() {

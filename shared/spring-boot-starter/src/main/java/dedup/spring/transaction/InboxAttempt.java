@@ -69,7 +69,6 @@ final class InboxAttempt implements KeyStore.Attempt {
             verdicts.set(position, Verdict.RUN);
             if (key.isGranted()) stableRows.put(position, key.row());
         });
-        claims.decidedByInbox(this);
     }
 
     /** These rows need no lock, because the stable row makes the workers of all releases since 0.3.0 take turns. */

@@ -10,6 +10,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
+import java.util.function.Predicate;
 
 /** Claims keys through the service, and then lets the inbox table decide them in the method's transaction. */
 public final class InboxKeyStore implements KeyStore {
@@ -21,12 +22,19 @@ public final class InboxKeyStore implements KeyStore {
     private final MethodTransaction transaction;
     private final Inbox inbox;
     private final Reporter reporter;
+    private final Predicate<Grant> mayCompleteLater;
 
-    public InboxKeyStore(ServiceKeyStore service, MethodTransaction transaction, Inbox inbox, Reporter reporter) {
+    public InboxKeyStore(
+            ServiceKeyStore service,
+            MethodTransaction transaction,
+            Inbox inbox,
+            Reporter reporter,
+            BackgroundCompletions completions) {
         this.service = service;
         this.transaction = transaction;
         this.inbox = inbox;
         this.reporter = reporter;
+        mayCompleteLater = completions.rule(service.client(), service.topic());
     }
 
     @Override
@@ -65,6 +73,7 @@ public final class InboxKeyStore implements KeyStore {
         return inTransaction(own -> {
             InboxAttempt attempt = new InboxAttempt(claims, verdicts, own);
             attempt.insertKeys(keys, service);
+            claims.decidedByInbox(attempt, mayCompleteLater);
             return attempt;
         });
     }

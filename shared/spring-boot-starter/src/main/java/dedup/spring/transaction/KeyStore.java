@@ -60,7 +60,7 @@ public interface KeyStore {
             fail(error);
         }
 
-        /** Whether the store has confirmed the keys that {@link #succeed} recorded. */
+        /** Whether a redelivery would skip the keys that {@link #succeed} recorded. */
         default boolean isRecorded() {
             return true;
         }

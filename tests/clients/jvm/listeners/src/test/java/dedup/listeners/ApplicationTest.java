@@ -5,6 +5,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.zaxxer.hikari.HikariDataSource;
 import dedup.client.Claim;
+import dedup.client.DedupClient;
 import dedup.client.Grant;
 import dedup.client.Refusal;
 import dedup.spring.RetryLaterException;
@@ -16,12 +17,12 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.sql.DriverManager;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Supplier;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
@@ -74,7 +75,7 @@ abstract class ApplicationTest {
             "spring.datasource.url",
             "jdbc:postgresql://" + database.address() + DATABASE.getPath()));
 
-    private final List<ConfigurableApplicationContext> applications = new ArrayList<>();
+    private final List<ConfigurableApplicationContext> applications = new CopyOnWriteArrayList<>();
 
     static void eventually(ThrowingRunnable assertion) {
         Awaitility.await()
@@ -207,8 +208,17 @@ abstract class ApplicationTest {
         });
     }
 
-    /** The verdict that another worker gets for a key. A grant is released again. */
+    /** Like {@link #currentVerdict}, once the applications have sent the inbox completions that they have queued. */
     String verdict(String key) {
+        applications.stream()
+                .filter(ConfigurableApplicationContext::isActive)
+                .flatMap(application -> application.getBeanProvider(DedupClient.class).stream())
+                .forEach(DedupClient::flushCompletions);
+        return currentVerdict(key);
+    }
+
+    /** The verdict that another worker gets for a key. A grant is released again. */
+    String currentVerdict(String key) {
         return Servers.DEDUP
                 .claim(name, Claim.of("eu:" + key))
                 .whenGranted(
