@@ -168,11 +168,12 @@ final class InboxAttempt implements KeyStore.Attempt {
         List<InboxRow> own =
                 running.values().stream().limit(1).map(InboxKey::row).toList();
         try {
-            for (InboxRow row : own) table.storeResult(row, result);
             List<String> ids = own.stream().map(InboxRow::id).toList();
             Map<String, InboxRow> found = table.readWithIdentity(ids, transaction.isCallers());
             // A proxy may have sent a read without a lock to a replica.
             if (containsAll(found, own) || containsAll(table.lock(ids), own)) {
+                // Stored any earlier, a large result would come back with that read.
+                for (InboxRow row : own) table.storeResult(row, result);
                 if (found.containsKey(InboxTable.IDENTITY)) return found.get(InboxTable.IDENTITY);
                 table.insertIdentity();
                 return table.lock(List.of(InboxTable.IDENTITY)).get(InboxTable.IDENTITY);
