@@ -9,6 +9,8 @@ import java.util.Queue;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Future;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
@@ -27,12 +29,18 @@ final class Lease implements AutoCloseable {
     private static final long DEADLINE_NS_MIN = TimeUnit.SECONDS.toNanos(1);
     private static final long OVERDUE_DEADLINE_NS = TimeUnit.SECONDS.toNanos(4);
 
+    /** Starts a lease's thread when its first renewal is due. Most handlers have finished by then. */
+    private static final ScheduledThreadPoolExecutor TIMER = newTimer();
+
     private final Ends ends;
     private final List<Claim> claims;
     private final Map<Integer, Grant> grants;
     private final Map<Integer, Problem> losses = new ConcurrentHashMap<>();
     private final CountDownLatch closed = new CountDownLatch(1);
     private final Queue<Runnable> unblocks = new ConcurrentLinkedQueue<>();
+    /** Null until the renewal is started. */
+    private volatile Future<?> firstRenewal;
+
     private volatile long halfOverAtNs;
     private volatile long expiresAtNs;
 
@@ -75,8 +83,11 @@ final class Lease implements AutoCloseable {
      */
     void start(Backlog backlog, String topic, Consumer<Problem> onLoss, BooleanSupplier cancelled) {
         if (grants.isEmpty()) return;
-        // The thread comes first, because nothing would remove the holds if it failed to start.
-        Once.inBackground("dedup-lease", () -> renewUntilClosed(onLoss, cancelled));
+        // Created here, the thread inherits the caller's context.
+        Thread renewer =
+                Thread.ofPlatform().name("dedup-lease").daemon().unstarted(() -> renewUntilClosed(onLoss, cancelled));
+        // The timer comes first, because nothing would remove the holds if it failed to start.
+        startAfter(pauseNs(), renewer);
         grants.forEach((index, grant) -> {
             BooleanSupplier isAtRisk = () ->
                     isOverdue() && grants.containsKey(index) && !losses.containsKey(index) && !cancelled.getAsBoolean();
@@ -102,16 +113,42 @@ final class Lease implements AutoCloseable {
     @Override
     public void close() {
         closed.countDown();
+        if (firstRenewal != null) firstRenewal.cancel(false);
         for (Runnable unblock; (unblock = unblocks.poll()) != null; ) unblock.run();
+    }
+
+    private static ScheduledThreadPoolExecutor newTimer() {
+        var timer = new ScheduledThreadPoolExecutor(
+                1,
+                Thread.ofPlatform()
+                        .name("dedup-lease-timer")
+                        .daemon()
+                        .inheritInheritableThreadLocals(false)
+                        .factory());
+        timer.setRemoveOnCancelPolicy(true);
+        timer.setKeepAliveTime(1, TimeUnit.MINUTES);
+        timer.allowCoreThreadTimeOut(true);
+        return timer;
+    }
+
+    private void startAfter(long delayNs, Thread renewer) {
+        Runnable start = () -> {
+            try {
+                if (closed.getCount() > 0) renewer.start();
+            } catch (OutOfMemoryError tooManyThreads) {
+                startAfter(OVERDUE_PAUSE_NS, renewer);
+            }
+        };
+        firstRenewal = TIMER.schedule(start, delayNs, TimeUnit.NANOSECONDS);
     }
 
     private void renewUntilClosed(Consumer<Problem> onLoss, BooleanSupplier cancelled) {
         try {
-            while (!closed.await(pauseNs(), TimeUnit.NANOSECONDS)) {
+            do {
                 List<Map.Entry<Integer, Grant>> open = open();
                 if (open.isEmpty()) return;
                 if (!cancelled.getAsBoolean()) renew(ends.patient(), open, onLoss);
-            }
+            } while (!closed.await(pauseNs(), TimeUnit.NANOSECONDS));
         } catch (InterruptedException shutdown) {
             Thread.currentThread().interrupt();
         } finally {
