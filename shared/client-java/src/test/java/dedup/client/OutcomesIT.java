@@ -26,6 +26,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
@@ -97,13 +98,18 @@ public class OutcomesIT {
 
     @Test
     public void testALostLeaseNeverReleases() throws Exception {
-        Faulty.Step noRenewals = (server, request) -> request.path().endsWith("/extend") ? null : Faulty.PASS_ON.reply(server, request);
+        // A slow claim needs a renewal before the handler starts, and is withdrawn without one.
+        AtomicBoolean started = new AtomicBoolean();
+        Faulty.Step noRenewals = (server, request) ->
+                started.get() && request.path().endsWith("/extend") ? null : Faulty.PASS_ON.reply(server, request);
         try (Faulty link = new Faulty(LiveIT.url("eu"), noRenewals)) {
             Claim claim = newClaim().lease(Duration.ofSeconds(1));
             DedupClient.of(link.url).processOnce(HOLD_TOPIC, claim, work -> {
+                started.set(true);
                 Fixture.waitUntil(() -> work.lost().isPresent());
                 throw new IOException("stopped");
             });
+            assertTrue(started.get(), "the handler ran");
             assertEquals("held lapsed", holdVerdict(claim.waitFor(Duration.ofSeconds(20))));
         }
     }
