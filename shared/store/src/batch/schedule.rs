@@ -143,7 +143,6 @@ pub struct Schedule<I> {
     /// When to look for a call type that waits behind another; `None` while the queue is empty.
     overtake_at: Option<Instant>,
     last_start: Instant,
-    last_call_keys: usize,
     /// The moving average of call durations.
     typical: Duration,
     /// Whether a retry of locked keys is in flight.
@@ -167,7 +166,6 @@ impl<I: Waiting> Schedule<I> {
             calls: Vec::new(),
             overtake_at: None,
             last_start: now,
-            last_call_keys: 0,
             typical: Duration::ZERO,
             locked_call: false,
             locks_cleared: false,
@@ -197,7 +195,6 @@ impl<I: Waiting> Schedule<I> {
         if let Some(first) = batch.entries.first() {
             self.calls.push((first.leader.digest(), first.leader.call_type()));
             self.last_start = now;
-            self.last_call_keys = batch.entries.len();
         }
         Some(batch)
     }
@@ -230,12 +227,10 @@ impl<I: Waiting> Schedule<I> {
         (self.typical * 2).clamp(SLOW_CALL, SLOW_CALL_MAX)
     }
 
-    /// Returns until when the batcher may leave new requests in its channel, unless a call ends first (see [`SHORT_CALL`]). With a single
-    /// caller, no request arrives during the call, so it returns `None` and saves setting a timer.
+    /// Returns until when the batcher may leave new requests in its channel, unless a call ends first (see [`SHORT_CALL`]).
     pub fn busy_until(&self, lanes: Lanes, now: Instant) -> Option<Instant> {
         let is_short_call = !lanes.is_remote && matches!(self.calls[..], [(_, CallType { large_topic: None, .. })]);
-        let has_other_callers = self.last_call_keys > 1 || !self.queue.is_empty();
-        Some(self.last_start + SHORT_CALL).filter(|until| is_short_call && has_other_callers && now < *until)
+        Some(self.last_start + SHORT_CALL).filter(|until| is_short_call && now < *until)
     }
 
     /// Returns when to poll the schedule again if no event arrives first.

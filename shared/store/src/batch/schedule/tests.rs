@@ -364,22 +364,13 @@ fn new_requests_go_unnoticed_only_during_the_start_of_a_nearby_call() {
         let start = world.now;
         let busy_until = |world: &World, now| world.schedule.busy_until(world.lanes, now);
         assert_eq!(busy_until(&world, start), None, "before the call");
-        world.take(Step::Request(vec![(0, 0, 0, 5_000), (1, 0, 0, 5_000)])).expect("the invariants hold");
+        world.take(Step::Request(vec![(0, 0, 0, 5_000)])).expect("the invariants hold");
         assert_eq!(busy_until(&world, start), (!is_remote).then_some(start + SHORT_CALL));
         assert_eq!(busy_until(&world, start + SHORT_CALL), None, "during a slow call");
         let call = world.calls.remove(0);
-        world.end_call(call, &[Reply::Done, Reply::Done], false);
+        world.end_call(call, &[Reply::Done], false);
         assert_eq!(busy_until(&world, start), None, "after the call");
     }
-}
-
-#[test]
-fn a_lone_request_needs_no_timer() {
-    let mut world = World::new(Lanes { calls_max: 2, is_remote: false });
-    world.take(Step::Request(vec![(0, 0, 0, 5_000)])).expect("the invariants hold");
-    assert_eq!((world.schedule.busy_until(world.lanes, world.now), world.schedule.next_wake(world.lanes)), (None, None));
-    world.take(Step::Request(vec![(1, 0, 0, 5_000)])).expect("the invariants hold");
-    assert_eq!(world.schedule.busy_until(world.lanes, world.now), Some(world.now + SHORT_CALL), "once another request waits");
 }
 
 proptest! {
