@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import uvloop
 from faulty import Faulty, reply
 from testkit import wait_until
 
@@ -54,8 +55,10 @@ def serving(*pieces, close=False, pause_s=0.001, tls=None):
 class OnOneLoop:
     """Gives an AsyncClient the interface of Client. Its loop keeps the connections, but runs only during a call."""
 
+    new_loop = staticmethod(asyncio.new_event_loop)
+
     def __init__(self, *urls: str, **options: Any) -> None:
-        self._client, self._runner = AsyncClient(*urls, **options), asyncio.Runner()
+        self._client, self._runner = AsyncClient(*urls, **options), asyncio.Runner(loop_factory=self.new_loop)
 
     def get_topic(self, topic: str) -> Mapping[str, Any]:
         return self._runner.run(self._client.get_topic(topic))
@@ -64,10 +67,16 @@ class OnOneLoop:
         self._runner.close()
 
 
+class OnUvloop(OnOneLoop):
+    """Uvicorn uses this loop if it is installed."""
+
+    new_loop = staticmethod(uvloop.new_event_loop)
+
+
 type OpenClient = Callable[..., closing[Client | OnOneLoop]]
 
 
-@pytest.fixture(params=[Client, OnOneLoop], ids=["sync", "async"])
+@pytest.fixture(params=[Client, OnOneLoop, OnUvloop], ids=["sync", "async", "uvloop"])
 def open_client(request: pytest.FixtureRequest) -> OpenClient:
     return lambda *urls, **options: closing(request.param(*urls, **options))
 
@@ -175,16 +184,36 @@ def test_a_request_in_flight_outlives_aclose_and_then_closes_its_connection() ->
         asyncio.run(close_early(url, accepted))
 
 
-def test_tls_verifies_the_certificate_and_the_host(tmp_path, monkeypatch, connect):
+@pytest.mark.parametrize("client_type", [Client, OnOneLoop])
+def test_an_address_that_hangs_leaves_time_for_the_next_one(monkeypatch, single_attempt, client_type):
+    resolve = socket.getaddrinfo
+
+    def two_addresses(host, *rest, **named):
+        return [
+            found for each in (["127.0.0.2", "127.0.0.1"] if host == "localhost" else [host]) for found in resolve(each, *rest, **named)
+        ]
+
+    with serving(PLAIN) as (url, _):
+        hanging = ("127.0.0.2", int(url.rsplit(":", 1)[1]))
+        with socket.create_server(hanging, backlog=0), socket.create_connection(hanging):
+            monkeypatch.setattr(socket, "getaddrinfo", two_addresses)
+            with closing(client_type(url.replace("127.0.0.1", "localhost"))) as client:
+                assert client.get_topic("t") == {"a": 1}
+
+
+def test_tls_verifies_the_certificate_and_the_host(tmp_path, monkeypatch, open_client):
     command = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1 -keyout key -out cert"
     subprocess.run(command.split(), cwd=tmp_path, check=True, capture_output=True, timeout=60)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(tmp_path / "cert", tmp_path / "key")
     with serving(PLAIN, tls=tls) as (url, _), Faulty(reply(200, {"fallback": True})) as fallback:
-        assert connect(url, fallback.url).get_topic("t") == {"fallback": True}
+        with open_client(url, fallback.url) as client:
+            assert client.get_topic("t") == {"fallback": True}
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "cert"))
-        assert connect(url).get_topic("t") == {"a": 1}
-        assert connect(url.replace("127.0.0.1", "localhost"), fallback.url).get_topic("t") == {"fallback": True}
+        with open_client(url) as client:
+            assert client.get_topic("t") == client.get_topic("t") == {"a": 1}
+        with open_client(url.replace("127.0.0.1", "localhost"), fallback.url) as client:
+            assert client.get_topic("t") == {"fallback": True}
 
 
 def test_proxy_variables_apply_except_to_loopback(monkeypatch, connect):

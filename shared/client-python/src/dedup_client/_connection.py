@@ -4,6 +4,7 @@ Each carries one request at a time. It raises OSError, or ValueError for an inva
 """
 
 import asyncio
+import ipaddress
 import select
 import socket
 import ssl
@@ -17,8 +18,6 @@ from ._response import ResponseParser
 # Load balancers drop idle connections without notice.
 IDLE_S_MAX = 5.0
 RECEIVE_BYTES = 64 * 1024
-# How long one of a host's addresses is tried alone, as RFC 8305 recommends.
-NEXT_ADDRESS_S = 0.25
 
 
 class Connection:
@@ -66,14 +65,24 @@ class AsyncConnection(asyncio.Protocol):
 
     @classmethod
     async def open(cls, host: str, port: int, tls: ssl.SSLContext | None, timeout_s: float) -> Self:
-        loop = asyncio.get_running_loop()
+        """Shares the time among the host's addresses, because uvloop has no `happy_eyeballs_delay`."""
+        loop, deadline = asyncio.get_running_loop(), time.monotonic() + timeout_s
+
+        async def connect(address: str) -> Self:
+            _, connection = await loop.create_connection(cls, address, port, ssl=tls, server_hostname=host if tls else None)
+            return connection
+
         try:
             async with asyncio.timeout(timeout_s):
-                _, connection = await loop.create_connection(cls, host, port, ssl=tls, happy_eyeballs_delay=NEXT_ADDRESS_S)
+                *others, last = await _resolve(host, port)
+                for n, address in enumerate(others):
+                    with suppress(OSError):
+                        async with asyncio.timeout(_left_s(deadline) / (len(others) + 1 - n)):
+                            return await connect(address)
+                return await connect(last)
         except TimeoutError:
             # asyncio's own error has no text.
             raise TimeoutError("timed out") from None
-        return connection
 
     def is_usable(self) -> bool:
         """Checks the socket too, because the loop may have been blocked or stopped since the server closed it."""
@@ -135,6 +144,13 @@ def _connect(host: str, port: int, deadline: float) -> socket.socket:
         with suppress(OSError):
             return socket.create_connection((address, port), _left_s(deadline) / (len(others) + 1 - n))
     return socket.create_connection((last, port), _left_s(deadline))
+
+
+async def _resolve(host: str, port: int) -> list[str]:
+    """An IP address skips the loop's thread pool, which the application may have filled."""
+    with suppress(ValueError):
+        return [str(ipaddress.ip_address(host))]
+    return [str(address[0]) for *_, address in await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)]
 
 
 def _is_readable(idle: socket.socket) -> bool:
