@@ -33,7 +33,7 @@ impl<F: AsRef<Answer>> Decision<F> {
     pub fn answer(&self) -> &Answer {
         match self {
             Self::First(first) => first.as_ref(),
-            Self::Refused(refusal) => refusal.answer(),
+            Self::Refused(rejection) => rejection.answer(),
         }
     }
 }

@@ -1,11 +1,9 @@
 """Claims the keys of `process_once` and `process_batch`, and withdraws the claims if the caller is interrupted."""
 
-import json
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from datetime import datetime
 from itertools import chain, islice
 from typing import Any, TypeAlias, cast
 from uuid import UUID
@@ -14,14 +12,13 @@ from . import _calls as calls
 from . import _endings, _transactions, _withdrawals
 from ._attempts import NoReply, Reply, Send, Settings, Sleep, Steps
 from ._groups import claim_in_group, require_group
-from ._missing_ids import find_missing_id
 from ._outage import FAIL_FAST
 from ._outcomes import Ended, Run, record
 from ._owner import default_owner
 from ._renewal import TICK_S, Sender, confirm, full_backlog, has_own_work, identity, own_work, unrecorded_completion
 from ._transactions.refusals import repeat as repeat_refusal
+from ._validation import find_unusable
 from ._verifying import Verifier, VerifyingRun, as_hold
-from ._web.claims import HttpClaim
 from .broker import Advice
 from .decisions import ClaimDecision, Duplicate, Grant, InDoubt, InProgress, Refusal
 from .errors import DedupError, Problem, describe
@@ -31,8 +28,6 @@ from .questions import Claim, Complete, NaiveTime, as_question
 MessageKey: TypeAlias = Claim | str | int | UUID | bytes
 type _Keyed[M] = tuple[M, Claim | Unsettled]
 
-# The service enforces its own, lower limit, but only for a value that fits in a request.
-FIELD_BYTES_MAX = 64 * 1024
 _BEHIND_A_RETRY = Unsettled(Problem(code="not-started", detail="an earlier message must be retried first", applied="no"), ran=False)
 
 
@@ -270,7 +265,7 @@ class Single(Claiming):
             reply = yield step
 
     def _find_problem(self) -> Problem | None:
-        return _find_unusable(self._claim)
+        return find_unusable(self._claim)
 
     def _send(self) -> Steps[ClaimDecision | None]:
         """Returns None for a verdict that the subclass reports itself."""
@@ -410,7 +405,7 @@ class Poll[M]:
             problem = Problem(code="invalid-field", status=400, pointer=f"/{field}", applied="no", detail=describe(error))
             return message, Unsettled(problem, ran=False, error=error)
         claim = claim_in_group("process_batch", claim, self._group)
-        return message, Unsettled(unusable, ran=False) if (unusable := _find_unusable(claim)) else claim
+        return message, Unsettled(unusable, ran=False) if (unusable := find_unusable(claim)) else claim
 
     def choose_batch_size(self) -> Steps[None]:
         """A crash holds, or uses an attempt of, every claimed key. Where that matters, a key is claimed only when its turn comes."""
@@ -467,28 +462,6 @@ class Poll[M]:
 
 def _must_wait(result: Processed[Any]) -> bool:
     return result.advice in (Advice.HOLD, Advice.STOP)
-
-
-def _find_unusable(claim: Claim) -> Problem | None:
-    """An HTTP caller chooses its own keys, and only its own requests share them."""
-    return find_unsendable(claim) or (None if isinstance(claim, HttpClaim) else find_missing_id(claim.key))
-
-
-def find_unsendable(request: object, fields: Sequence[str] = ("key", "fingerprint", "sent_at")) -> Problem | None:
-    """Finds message data for which the service would reject the whole request instead of one field."""
-    for field in fields:
-        value = getattr(request, field)
-        if value is None or isinstance(value, datetime):
-            continue
-        try:
-            text = value if isinstance(value, str) else json.dumps(value, allow_nan=False)
-            if len(text.encode()) <= FIELD_BYTES_MAX:
-                continue
-            detail = f"{field} is too long"
-        except TypeError, ValueError:
-            detail = f"{field} is not valid Unicode, or has an unsupported type or value"
-        return Problem(code="invalid-field", status=400, pointer=f"/{field}", applied="no", detail=detail)
-    return None
 
 
 def _id_as_text(key: MessageKey) -> object:

@@ -6,10 +6,11 @@ from typing import Any
 
 from . import _calls as calls
 from ._attempts import Settings, Steps
-from ._claiming import Single, find_unsendable
+from ._claiming import Single
 from ._deferred import resolve, resolve_async
 from ._missing_ids import find_missing_id
 from ._outcomes import Ended, Run, must_propagate
+from ._validation import find_unsendable
 from .broker import Advice
 from .call_errors import ConfigurationError
 from .decisions import Grant, InProgress

@@ -1,7 +1,7 @@
 -- Delivers keys from a fallback home to their own home. A fallback home decides keys in place of
 -- their own home (p_for), and queues each grant (`first` verdict) as an entry of its journal
 -- (entries.sql). A background task of an instance reads a page of entries with journal_next_v1,
--- passes it to take_in_v1 in p_for (reconcile.sql), and then acknowledges it here with
+-- passes it to take_in_v1 in p_for (take_in.sql), and then acknowledges it here with
 -- journal_moved_v1.
 --
 -- dedup.sides has one row for each p_for (state.sql). In it, `apart` means that p_for is

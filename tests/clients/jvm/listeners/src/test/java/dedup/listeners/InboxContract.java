@@ -4,12 +4,10 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import dedup.client.Claim;
-import dedup.client.FailedForGoodException;
 import dedup.client.Grant;
 import dedup.client.ReleaseKind;
 import dedup.client.StoredResult;
 import dedup.spring.IdempotencyObserver.Outcome;
-import dedup.spring.Idempotent;
 import dedup.spring.MessageRejectedException;
 import dedup.spring.RetryLaterException;
 import java.io.IOException;
@@ -21,7 +19,6 @@ import java.util.Arrays;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
-import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.stream.IntStream;
@@ -30,12 +27,9 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.parallel.ResourceLock;
-import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.transaction.PlatformTransactionManager;
-import org.springframework.transaction.annotation.Propagation;
-import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
@@ -495,39 +489,5 @@ abstract class InboxContract extends ApplicationTest {
         CompletableFuture<String> successor = inBackground(() -> deposits.one(key));
         eventually(() -> assertThat(own.proxy.count("INTO dedup_inbox")).isGreaterThan(inserts));
         return successor;
-    }
-
-    /** Without {@code @Transactional}, so the starter opens the transaction. */
-    static class Deposits {
-        @Autowired
-        JdbcTemplate jdbc;
-
-        @Autowired
-        Work work;
-
-        @Idempotent(topic = NAME, group = "default", key = "#body", mode = Idempotent.Mode.INBOX)
-        public String one(String body) {
-            jdbc.update("INSERT INTO effects (body) VALUES (?)", body);
-            work.process(body);
-            return UUID.randomUUID().toString();
-        }
-
-        @Idempotent(topic = NAME, group = "default", key = "#bodies", mode = Idempotent.Mode.INBOX, batch = true)
-        public void all(List<String> bodies) {
-            bodies.forEach(this::one);
-        }
-
-        @Idempotent(topic = NAME, group = "default", key = "#body", mode = Idempotent.Mode.INBOX)
-        @Transactional(propagation = Propagation.REQUIRES_NEW)
-        public void failSeparately(String body) throws IOException {
-            one(body);
-            throw new IOException("checked");
-        }
-
-        @Idempotent(topic = NAME, group = "default", key = "#body", mode = Idempotent.Mode.INBOX)
-        public void decline(String body) throws FailedForGoodException {
-            one(body);
-            throw new FailedForGoodException("declined");
-        }
     }
 }
