@@ -100,7 +100,7 @@ def test_a_closed_connection_is_replaced_without_failover(open_client, response)
             wait_until(lambda: accepted[-1].fileno() < 0)
 
 
-@pytest.mark.parametrize("response", [PLAIN, CHUNKED, b'HTTP/1.1 200 OK\nContent-Length: 11\n\n{"a":1}\r\n\r\n'])
+@pytest.mark.parametrize("response", [PLAIN, CHUNKED])
 def test_responses_with_equal_heads_keep_their_own_bodies(open_client, response):
     for value in (1, 2):
         with serving(response.replace(b":1}", b":%d}" % value)) as (url, accepted), open_client(url) as client:
@@ -114,7 +114,17 @@ def test_surplus_bytes_are_never_the_next_response(open_client):
 
 
 @pytest.mark.parametrize(
-    "response", [PLAIN[:-1], CHUNKED[:-20], b"SSH-2.0\r\n\r\n", PLAIN.replace(b"7", b"-7"), PLAIN.replace(b"7", b"7\r\nContent-Length: 8")]
+    "response",
+    [
+        PLAIN[:-1],
+        CHUNKED[:-20],
+        OK + b"X-Id: 1\r\n",
+        b"SSH-2.0\r\n\r\n",
+        PLAIN.replace(b"7", b"-7"),
+        PLAIN.replace(b"7", b"7\r\nContent-Length: 8"),
+        PLAIN.replace(b"\r\n", b"\n"),
+        PLAIN.replace(OK, OK + b"X-Folded: a\r\n b\r\n"),
+    ],
 )
 def test_a_broken_response_is_a_lost_response(connect, single_attempt, response):
     with serving(response, close=True) as (url, _), pytest.raises(DedupError) as raised:
@@ -131,7 +141,6 @@ def test_the_timeout_covers_the_whole_response(connect):
     "response",
     [
         OK + b'X-Content-Length: 1\r\ncontent-LENGTH: 7\r\nX-Id: Content-Length: 2\r\n\r\n{"a":1}',
-        OK + b'Content-Length: 7\r\nX-Folded: a\r\n b\r\n\r\n{"a":1}',
         CHUNKED.replace(OK, OK + b"X-Id: 1\r\n"),
     ],
 )
@@ -153,9 +162,16 @@ def test_a_connection_that_the_server_will_close_is_not_reused(open_client: Open
 
 
 def test_a_response_over_the_size_limit_is_lost(open_client: OpenClient, single_attempt: None, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dedup_client._response.BODY_BYTES_MAX", 6)
+    monkeypatch.setattr("dedup_client._response.RESPONSE_BYTES_MAX", 6)
     with serving(CHUNKED) as (url, _), open_client(url) as client, pytest.raises(DedupError, match="larger than 6 bytes"):
         client.get_topic("t")
+
+
+def test_the_size_limit_applies_to_each_response_of_a_connection(open_client: OpenClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dedup_client._response.RESPONSE_BYTES_MAX", len(PLAIN))
+    with serving(PLAIN) as (url, accepted), open_client(url) as client:
+        assert client.get_topic("t") == client.get_topic("t") == {"a": 1}
+    assert len(accepted) == 1
 
 
 def test_a_cancelled_request_closes_its_connection() -> None:

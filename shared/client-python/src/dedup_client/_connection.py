@@ -24,6 +24,7 @@ class Connection:
     def __init__(self, host: str, port: int, tls: ssl.SSLContext | None, timeout_s: float) -> None:
         self._idle_until = 0.0
         self.keep_alive = False
+        self._parser = ResponseParser()
         deadline = time.monotonic() + timeout_s
         self._socket = _connect(host, port, deadline)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -39,12 +40,12 @@ class Connection:
         # The server may reject a large request and close the connection before it has read everything.
         with suppress(ConnectionError, ssl.SSLEOFError):
             self._socket.sendall(request)
-        parser, reply = ResponseParser(), None
+        reply = None
         while reply is None:
             # A fixed timeout would restart with each packet.
             self._socket.settimeout(_left_s(deadline))
-            reply = parser.feed(self._socket.recv(RECEIVE_BYTES))
-        self.keep_alive, self._idle_until = parser.keep_alive, time.monotonic() + IDLE_S_MAX
+            reply = self._parser.feed(self._socket.recv(RECEIVE_BYTES))
+        self.keep_alive, self._idle_until = self._parser.keep_alive, time.monotonic() + IDLE_S_MAX
         return reply
 
     def close(self) -> None:
@@ -95,7 +96,7 @@ class AsyncConnection(asyncio.Protocol):
         if self._transport.is_closing():
             raise ConnectionResetError("the server closed the connection")
         loop = asyncio.get_running_loop()
-        self._parser, self._reply = ResponseParser(), loop.create_future()
+        self._reply = loop.create_future()
         # Unlike `asyncio.timeout`, this keeps a response that arrived while the loop was blocked.
         timer = loop.call_later(_left_s(deadline), self._fail, TimeoutError("timed out"))
         try:
