@@ -6,7 +6,9 @@ run.sh starts dedup and Redis, and sets the PG* variables of dedup's database.
 import argparse
 import asyncio
 import io
+import itertools
 import json
+import math
 import sys
 import time
 import uuid
@@ -27,7 +29,7 @@ from testkit import Postgres
 
 TOPIC = "default"
 GROUP = "billing"
-PEERS = ("Powertools", "DBOS")
+PEERS = ("Powertools", "DBOS", "table", "table batch")
 # Kafka's default max.poll.records.
 POLL_SIZE = 500
 PHASES = ("new", "duplicate")
@@ -36,8 +38,9 @@ RESULTS = {
     "20 KB": {"lines": [{"sku": f"sku-{n:05}", "title": "A product with an ordinary title", "count": n, "price": 9.5} for n in range(240)]},
 }
 BODIES = {name: json.dumps(result, separators=(",", ":")).encode() for name, result in RESULTS.items()}
+BATCHED = ("process_batch", "table batch")
 # `run_once` stores no result, and a poll of large results would measure the request's size limit.
-WITHOUT_RESULT = ("process_batch", "sql.run_once")
+WITHOUT_RESULT = (*BATCHED, "sql.run_once")
 
 Consumer = Callable[[list[str]], object]
 
@@ -85,7 +88,7 @@ def powertools_consumer(redis_port: int, handler: Handler) -> Consumer:
 
 
 @contextmanager
-def dbos_consumer(handler: Handler) -> Iterator[Consumer]:
+def dbos_consumer(dsn: str, handler: Handler) -> Iterator[Consumer]:
     """The workflow has no steps, each of which would add a commit."""
 
     @DBOS.workflow()
@@ -97,14 +100,38 @@ def dbos_consumer(handler: Handler) -> Iterator[Consumer]:
             with SetWorkflowID(key):
                 handle(key)
 
-    with Postgres(settings={"fsync": "on", "synchronous_commit": "on"}) as postgres:
-        # This release of DBOS has no admin server.
-        DBOS(config={"name": "compare", "system_database_url": postgres.dsn("postgres"), "log_level": "ERROR"})
-        try:
-            DBOS.launch()
-            yield consume
-        finally:
-            DBOS.destroy()
+    # This release of DBOS has no admin server.
+    DBOS(config={"name": "compare", "system_database_url": dsn, "log_level": "ERROR"})
+    try:
+        DBOS.launch()
+        yield consume
+    finally:
+        DBOS.destroy()
+
+
+def table_consumers(connection: psycopg.Connection, handler: Handler) -> dict[str, Consumer]:
+    """Commits an insert before the work and an update after it, as a claim does. The table has no leases, and never expires a key."""
+    connection.execute("CREATE TABLE handled (key text PRIMARY KEY, done boolean NOT NULL DEFAULT false, result text)")
+
+    def once(key: str) -> object:
+        if not connection.execute("INSERT INTO handled VALUES (%s) ON CONFLICT DO NOTHING", [key]).rowcount:
+            [(stored,)] = connection.execute("SELECT result FROM handled WHERE key = %s AND done", [key])
+            return json.loads(stored)
+        result = handler()
+        connection.execute("UPDATE handled SET done = true, result = %s WHERE key = %s", [json.dumps(result), key])
+        return result
+
+    def batch(keys: list[str]) -> None:
+        for poll in itertools.batched(keys, POLL_SIZE, strict=False):
+            inserted = connection.execute(
+                "INSERT INTO handled SELECT unnest(%s::text[]) ON CONFLICT DO NOTHING RETURNING key", [list(poll)]
+            )
+            if new_keys := [key for (key,) in inserted]:
+                for _ in new_keys:
+                    handler()
+                connection.execute("UPDATE handled SET done = true WHERE key = ANY (%s)", [new_keys])
+
+    return {"table": lambda keys: [once(key) for key in keys], "table batch": batch}
 
 
 def sync_consumers(client: Client, handler: Handler) -> dict[str, Consumer]:
@@ -204,15 +231,15 @@ def measure(consume: Consumer, keys: list[str]) -> tuple[float, float]:
 
 def report(samples: dict[Row, list[tuple[float, float]]]) -> bool:
     """Prints the medians and their ratios to each peer, and returns whether all targets are met."""
-    peers = " ".join(f"{peer:>10}" for peer in PEERS)
+    peers = " ".join(f"{peer:>11}" for peer in PEERS)
     print(f"{'consumer':18} {'result':6} {'keys':10} {'messages/s':>10} {'min':>7} {'max':>7} {'CPU us':>7} {peers}  targets")
     medians = {row: median(rate for rate, _ in rounds) for row, rounds in samples.items()}
     passed = True
     for row, rounds in sorted(samples.items()):
         rates, cpu = zip(*rounds, strict=True)
-        ratios = {peer: medians[row] / medians[row._replace(consumer=peer)] for peer in PEERS}
+        ratios = {peer: medians[row] / medians.get(row._replace(consumer=peer), math.nan) for peer in PEERS}
         line = f"{row.consumer:18} {row.result:6} {row.phase:10} {medians[row]:10.0f} {min(rates):7.0f} {max(rates):7.0f}"
-        line += f" {median(cpu):7.0f} " + " ".join(f"{ratio:10.2f}" for ratio in ratios.values())
+        line += f" {median(cpu):7.0f} " + " ".join(f"{ratio:11.2f}" for ratio in ratios.values())
         for peer, target in TARGETS.get(row, {}).items():
             passed &= ratios[peer] >= target
             line += f"  {peer} {target} {'PASS' if ratios[peer] >= target else 'FAIL'}"
@@ -225,19 +252,21 @@ def main() -> int:
     parser.add_argument("url")
     parser.add_argument("redis_port", type=int)
     parser.add_argument("--rounds", type=int, default=7, help="rounds after one warm-up round")
-    parser.add_argument("--messages", type=int, default=300, help="messages per round; ten times as many for process_batch")
+    parser.add_argument("--messages", type=int, default=300, help="messages per round; ten times as many for batches")
     args = parser.parse_args()
     handler, samples = Handler(), defaultdict(list)
     with ExitStack() as cleanup:
+        peer_dsn = cleanup.enter_context(Postgres(settings={"fsync": "on", "synchronous_commit": "on"})).dsn("postgres")
         consumers = {
             "Powertools": powertools_consumer(args.redis_port, handler),
-            "DBOS": cleanup.enter_context(dbos_consumer(handler)),
+            "DBOS": cleanup.enter_context(dbos_consumer(peer_dsn, handler)),
+            **table_consumers(cleanup.enter_context(psycopg.connect(peer_dsn, autocommit=True)), handler),
             **dedup_consumers(args.url, handler, cleanup),
         }
         order = [(name, result) for result in RESULTS for name in consumers if result == "none" or name not in WITHOUT_RESULT]
         for number in range(args.rounds + 1):
             for name, result in order:
-                keys = [uuid.uuid4().hex for _ in range(args.messages * (10 if name == "process_batch" else 1))]
+                keys = [uuid.uuid4().hex for _ in range(args.messages * (10 if name in BATCHED else 1))]
                 handler.calls, handler.result = 0, result
                 for phase in PHASES:
                     sample = measure(consumers[name], keys)

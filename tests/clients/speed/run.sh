@@ -1,5 +1,6 @@
 #!/bin/sh
-# Compares a client's throughput with AWS Lambda Powertools, and Python's also with DBOS. Exits with 1 if a target is missed.
+# Compares a client's throughput with AWS Lambda Powertools, and Python's also with DBOS and a plain table.
+# Exits with 1 if a target is missed.
 #
 #     DEDUP_BIN=target/release/dedup sh tests/clients/speed/run.sh python|typescript|proxy [--rounds N] [--messages N]
 #
