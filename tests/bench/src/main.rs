@@ -11,6 +11,7 @@ mod proxy;
 mod remote;
 mod scale;
 mod shards;
+mod standbys;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -49,6 +50,8 @@ enum Benchmark {
     Scale(scale::ScaleArgs),
     /// Compare Postgres CPU time per key in one home and in four shards
     Shards(shards::ShardsArgs),
+    /// Compare the throughput of claims in a home with two synchronous standbys and in one without
+    Standbys(standbys::StandbysArgs),
     /// Compare throughput for a high-latency remote home and a local home
     Remote(remote::RemoteArgs),
     /// Measure goodput when the offered load exceeds peak throughput
@@ -87,6 +90,7 @@ fn run(args: &Args) -> anyhow::Result<()> {
             Benchmark::Cpu(options) => database_cpu::measure(&service, options).await,
             Benchmark::Scale(options) => scale::measure(&service, options).await,
             Benchmark::Shards(options) => shards::measure(&service, options).await,
+            Benchmark::Standbys(options) => standbys::measure(&service, options).await,
             Benchmark::Remote(options) => remote::measure(&service, options).await,
             Benchmark::Overload(options) => overload::measure(&service, options).await,
             Benchmark::Isolation(options) => isolation::measure(&service, options).await,

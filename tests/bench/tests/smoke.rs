@@ -54,6 +54,13 @@ mod benchmarks {
     }
 
     #[test]
+    fn slow_synchronous_standbys_are_measured() {
+        let _deadline = Deadline::start();
+        let rows = rows_of(&["standbys", "--seconds", "1"]);
+        assert!(rows.len() == 3 && rows.iter().all(|row| row["value"].as_f64() > Some(0.0)), "{rows:?}");
+    }
+
+    #[test]
     fn slow_the_erasure_of_results_is_measured() {
         let _deadline = Deadline::start();
         // Longer than the janitor's pause between rounds.
