@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs each recipe of the manual through a crash, a deploy and an outage. See README.md.
+# Runs the manual's consumer and HTTP recipes through a crash, a deploy and an outage. See README.md.
 #
 #   sh tests/clients/survival/run.sh [OPTION...]      --help lists the options
 set -eu

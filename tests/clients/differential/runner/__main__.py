@@ -16,12 +16,10 @@ from .comparison import SCHEMA, Comparison, group_by_process
 from .frameworks import FRAMEWORKS, Setup, all_setups, subset
 from .gateway import LEASE_MS, Gateway
 from .journal import Journal
-from .properties import Result
-from .table import with_table
+from .properties import Result, changed_caveats
 from .workers import Environment
 
 LOGS = ROOT / "target/differential/logs"
-PAGE = ROOT / "docs/internals/supported-setups.md"
 CLIENT_SOURCE = "shared/client-python/src"
 GROUPS_AT_ONCE = 4
 
@@ -29,13 +27,9 @@ GROUPS_AT_ONCE = 4
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="run.sh", description=__doc__)
     parser.add_argument("--all", action="store_true", help="run every set-up instead of the default subset")
-    parser.add_argument("--write-table", action="store_true", help=f"run every set-up, and update {PAGE.name} if none fails")
     parser.add_argument("--only", metavar="REGEX", help="run the set-ups whose name or options match")
     parser.add_argument("--client", metavar="CHECKOUT_OR_COMMIT", help="test another version of the client")
-    arguments = parser.parse_args()
-    if arguments.write_table and (arguments.only or arguments.client):
-        parser.error("the table needs every set-up and this checkout's client; remove --only and --client")
-    return arguments
+    return parser.parse_args()
 
 
 def find_client(version: str, scratch: Path) -> Path:
@@ -84,7 +78,7 @@ def main() -> None:
     # KeyboardInterrupt would wait for every running group.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     arguments = parse_arguments()
-    generate = all_setups if arguments.all or arguments.write_table else subset
+    generate = all_setups if arguments.all else subset
     setups = [setup for framework in FRAMEWORKS for setup in generate(framework) if re.search(arguments.only or "", str(setup))]
     if not setups:
         sys.exit(f"error: no set-up matches {arguments.only}")
@@ -94,10 +88,8 @@ def main() -> None:
     print(f"{len(results)} set-ups: {len(results) - failed - refused} passed, {refused} refused, {failed} failed")
     if failed:
         sys.exit(f"The workers' logs are in {LOGS}.")
-    if arguments.write_table:
-        PAGE.write_text(with_table(PAGE.read_text(), results))
-    elif arguments.all and not (arguments.only or arguments.client) and with_table(PAGE.read_text(), results) != PAGE.read_text():
-        sys.exit(f"error: {PAGE.name} differs from these results; run again with --write-table")
+    if arguments.all and not (arguments.only or arguments.client) and (changes := list(changed_caveats(results))):
+        sys.exit("\n    ".join(["error: the caveats have changed; fix the client, or update KNOWN_CAVEATS and docs/status.md", *changes]))
 
 
 main()

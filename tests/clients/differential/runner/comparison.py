@@ -11,7 +11,7 @@ from celery import Celery
 from . import senders
 from .frameworks import PROCESS_OPTIONS, Setup
 from .gateway import Gateway
-from .properties import Outcome, Outcomes, Result, compare
+from .properties import Outcome, Outcomes, Result, compare, refused_at_startup
 from .script import Event, Reply, play
 from .workers import Environment, Worker, start_worker
 
@@ -50,7 +50,7 @@ class Comparison:
         results = []
         for setup, without, outcomes in zip(setups, plain, dedup, strict=True):
             assert not isinstance(without, str)
-            results.append(Result(setup, outcomes, []) if isinstance(outcomes, str) else compare(setup, without, outcomes))
+            results.append(refused_at_startup(setup, outcomes) if isinstance(outcomes, str) else compare(setup, without, outcomes))
         return results
 
     def _run_variant(self, setups: Sequence[Setup], variant: str) -> list[Outcomes | str]:

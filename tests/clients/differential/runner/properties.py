@@ -1,6 +1,6 @@
 """Compares what an application did with and without dedup."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 
@@ -12,19 +12,21 @@ LATE_COMMITS = ("commit after yield", "commit in teardown_request")
 
 
 class Caveat(Enum):
-    """Documented behaviour that a set-up met. The table shows each as a footnote."""
+    """A known difference from the application without dedup. docs/status.md lists them."""
 
-    STORED_ERROR = (
-        "A 5xx response is [stored and replayed](../reference/http-idempotency.md#key-sources), so the sender has to retry it "
-        "with a new key. "
-        "To retry with the same key, add its status to a middleware's `release_on`."
-    )
-    WEBHOOK_REDIRECT = "Only 2xx acknowledges a webhook. After a redirect, the redelivery runs the handler."
-    STREAM = "The decorator cannot store a streamed response. The duplicate is skipped and gets an error."
-    LATE_COMMIT = (
-        "An application that commits after its response, or hides a failed commit, reports a success that may not happen. "
-        "The middleware stores and replays that response."
-    )
+    STORED_ERROR = "a 5xx response is replayed, so a retry needs a new key"
+    WEBHOOK_REDIRECT = "a redirect does not acknowledge a webhook, so the redelivery runs the handler"
+    STREAM = "a streamed response is not stored, so the duplicate gets an error"
+    LATE_COMMIT = "a success is replayed although a later commit failed"
+
+
+# The caveats that each integration meets in a run of all set-ups. The others meet none.
+KNOWN_CAVEATS = {
+    "middleware": {Caveat.STORED_ERROR, Caveat.LATE_COMMIT},
+    "middleware with 500 in release_on": {Caveat.LATE_COMMIT},
+    "webhook middleware": {Caveat.WEBHOOK_REDIRECT, Caveat.LATE_COMMIT},
+    "decorator on the view": {Caveat.STORED_ERROR, Caveat.STREAM},
+}
 
 
 @dataclass(frozen=True)
@@ -74,6 +76,20 @@ def compare(setup: Setup, plain: Outcomes, dedup: Outcomes) -> Result:
         if problems:
             violations.append(f"{event.name}: {'; '.join(problems)}\n      plain: {without}\n      dedup: {outcome}")
     return Result(setup, None, violations, frozenset(caveats))
+
+
+def refused_at_startup(setup: Setup, error: str) -> Result:
+    if setup.must_be_refused:
+        return Result(setup, error, [])
+    return Result(setup, None, [f"the set-up is safe, but was refused at startup: {error}"])
+
+
+def changed_caveats(results: Sequence[Result]) -> Iterator[str]:
+    """Compares a run of all set-ups with `KNOWN_CAVEATS`. A smaller run may miss some."""
+    met = {(result.setup.options["integration"], caveat.value) for result in results for caveat in result.caveats}
+    known = {(integration, caveat.value) for integration, caveats in KNOWN_CAVEATS.items() for caveat in caveats}
+    for integration, caveat in sorted(met ^ known):
+        yield f"{'new' if (integration, caveat) in met else 'gone'} for {integration}: {caveat}"
 
 
 def _check_refusal(setup: Setup, plain: Outcome, dedup: Outcome) -> Result:

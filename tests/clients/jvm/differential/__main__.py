@@ -12,7 +12,7 @@ from pathlib import Path
 
 from testkit import ROOT
 
-from . import starter, table
+from . import starter
 from .result import Result
 
 OUTPUT = ROOT / "target/jvm/differential"
@@ -33,9 +33,7 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="run.sh differential", description=__doc__)
     selection = parser.add_mutually_exclusive_group()
     selection.add_argument(
-        "--all",
-        action="store_true",
-        help="run every pair of values instead of each value once, and update the documentation",
+        "--all", action="store_true", help="run every pair of values instead of each value once"
     )
     selection.add_argument("--only", metavar="REGEX", help="select set-ups by id or by values")
     parser.add_argument("--boot", choices=BUILDS, help="run one Spring Boot version")
@@ -111,8 +109,6 @@ def main() -> int:
     with ThreadPoolExecutor() as pool:
         runs = list(pool.map(lambda boot: compare(boot, jars, options), boots))
     results = [result for run in runs for result in run]
-    if options.all and not options.boot and not options.starter:
-        table.update(ROOT / "docs/internals/supported-setups.md", results)
 
     counts = Counter(result.verdict.lower() for result in results)
     summary = ", ".join(f"{count} {verdict}" for verdict, count in counts.most_common())

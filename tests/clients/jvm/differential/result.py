@@ -8,25 +8,18 @@ from typing import Any, Self
 class Result:
     boot: str
     id: str
-    framework: str
-    options: dict[str, list[str]]
     setup: dict[str, str]
     verdict: str
     reasons: list[str]
-    # The option and the description of each rule that requires a refusal.
-    refusals: list[tuple[str, str]]
 
     @classmethod
     def parse(cls, boot: str, line: dict[str, Any]) -> Self:
         return cls(
             boot,
             line["id"],
-            line["framework"],
-            line["options"],
             line["setup"],
             line["comparison"]["verdict"],
             line["comparison"]["reasons"],
-            [(option, text) for option, text in line["refusals"]],
         )
 
     @property

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 
 from testkit import ROOT
 
-from . import setups, table
+from . import setups
 from .comparison import LOGS, Comparison, Result
 from .scenarios import SCENARIOS
 from .servers import Servers
@@ -20,9 +20,7 @@ BUILD_TIMEOUT_S = 1800
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/clients/survival/run.sh", description=__doc__)
     parser.add_argument("pattern", nargs="?", default="", help="a regular expression for set-ups")
-    choice = parser.add_mutually_exclusive_group()
-    choice.add_argument("--scenario", action="append", choices=[each.name for each in SCENARIOS])
-    choice.add_argument("--write-table", action="store_true", help="update the manual's table")
+    parser.add_argument("--scenario", action="append", choices=[each.name for each in SCENARIOS])
     parser.add_argument("--jobs", type=int, default=7, help="runs at a time; they mostly wait")
     parser.add_argument("--no-build", action="store_true", help="use the last build")
     return parser.parse_args()
@@ -53,8 +51,6 @@ def main() -> int:
                 heading = f"{result.verdict:7} {result.setup.name} {result.scenario.name}"
                 print(heading, *result.details, sep="\n        ", flush=True)
 
-    if arguments.write_table:
-        table.write(results, [setup.title for setup in known])
     failed = sum(result.verdict == "FAIL" for result in results)
     print(f"{len(results)} scenarios, {failed} failed. The logs are in {LOGS.relative_to(ROOT)}.")
     return 1 if failed else 0

@@ -34,8 +34,6 @@ class Application(ABC):
     """
 
     name: ClassVar[str]
-    title: ClassVar[str]
-    """The row in the manual's table, in Markdown."""
     build: ClassVar[str] = ""
     """Shell commands that run once, in the repository's root, after `tests/support/lib.sh`."""
     runs_unprotected: ClassVar[bool] = True

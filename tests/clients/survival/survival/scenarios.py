@@ -145,7 +145,6 @@ def finish(run: Run) -> None:
 @dataclass(frozen=True)
 class Scenario:
     name: str
-    title: str
     script: Callable[[Run], None]
     baseline: Callable[[Run], None] | None
     """The run without dedup that shows how many messages the framework itself loses."""
@@ -153,9 +152,9 @@ class Scenario:
 
 
 SCENARIOS = [
-    Scenario("crash", "Crash", crash, baseline=crash, hold=False),
-    Scenario("held", "Held keys", held_keys, baseline=crash),
-    Scenario("deploy", "Deploy", deploy, baseline=deploy),
-    Scenario("outage", "Outage", outage, baseline=None),
-    Scenario("deploy-in-outage", "Deploy in an outage", deploy_in_outage, baseline=None),
+    Scenario("crash", crash, baseline=crash, hold=False),
+    Scenario("held", held_keys, baseline=crash),
+    Scenario("deploy", deploy, baseline=deploy),
+    Scenario("outage", outage, baseline=None),
+    Scenario("deploy-in-outage", deploy_in_outage, baseline=None),
 ]

@@ -23,7 +23,6 @@ def go_build(directory: str, name: str) -> str:
 
 class FranzGo(Application):
     name = "franz-go"
-    title = "[franz-go](../guides/kafka.md#franz-go)"
     build = go_build("infra/examples/go", name)
     runs_unprotected = False
 
@@ -41,7 +40,6 @@ class FranzGo(Application):
 
 class Watermill(Application):
     name = "watermill"
-    title = "[Watermill](../../shared/client-go/README.md#use-watermill) on RabbitMQ"
     directory = "tests/clients/survival/apps/watermill"
     build = go_build(directory, name) + f"quietly 900 go test -C {directory} ."
 
@@ -75,7 +73,6 @@ class Watermill(Application):
 
 class Asynq(Application):
     name = "asynq"
-    title = "[asynq](../../tests/clients/survival/apps/asynq/main.go)"
     build = go_build("tests/clients/survival/apps/asynq", name)
     # Its grace period is 8 seconds.
     work_s = 3

@@ -27,7 +27,6 @@ class NodeExample(Application):
 
 class BullMq(NodeExample):
     name = "bullmq"
-    title = "[BullMQ](../guides/brokers.md#bullmq)"
     program = "bullmq.js"
 
     def __init__(self, context: Context) -> None:
@@ -42,7 +41,6 @@ class BullMq(NodeExample):
 
 class Sqs(NodeExample):
     name = "sqs"
-    title = "[Amazon SQS](../guides/brokers.md#amazon-sqs), standard queue"
     program = "sqs.js"
     suffix = ""
 
@@ -62,13 +60,11 @@ class Sqs(NodeExample):
 
 class SqsFifo(Sqs):
     name = "sqs-fifo"
-    title = "[Amazon SQS](../guides/brokers.md#amazon-sqs), FIFO queue"
     suffix = ".fifo"
 
 
 class KafkaJs(NodeExample):
     name = "kafkajs"
-    title = "[kafkajs](../guides/kafka.md#kafkajs)"
     program = "kafka.js"
 
     def __init__(self, context: Context) -> None:

@@ -25,7 +25,6 @@ class Backend(HttpServer):
 
 class Proxy(WebApplication):
     name = "proxy"
-    title = "[`dedup proxy`](../guides/http-apis.md)"
     runs_unprotected = False
 
     def __init__(self, context: Context) -> None:

@@ -15,7 +15,6 @@ PACKAGES = ROOT / "target/survival/arq"
 
 class Arq(Application):
     name = "arq"
-    title = "[arq](../../tests/clients/survival/apps/arq/worker.py)"
     build = f"""
         use_uv
         quietly 400 "$uv" pip sync --python "{sys.executable}" --target "{PACKAGES}" \\

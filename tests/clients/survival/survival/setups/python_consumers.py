@@ -53,7 +53,6 @@ class GuideConsumer(Application):
 
 class FastStream(GuideConsumer):
     name = "faststream"
-    title = "[FastStream](../guides/python.md#use-faststream)"
     heading = "Use FastStream"
     # Its grace period is 15 seconds.
     work_s = 8
@@ -77,7 +76,6 @@ class FastStream(GuideConsumer):
 
 class Dramatiq(GuideConsumer):
     name = "dramatiq"
-    title = "[Dramatiq](../guides/python.md#use-dramatiq)"
     heading = "Use Dramatiq"
 
     def arguments(self) -> list[str]:
@@ -92,7 +90,6 @@ class Dramatiq(GuideConsumer):
 
 class Celery(GuideConsumer):
     name = "celery"
-    title = "[Celery](../guides/python.md#use-celery)"
     heading = "Use Celery"
 
     def arguments(self) -> list[str]:

@@ -38,7 +38,6 @@ class Example(Application):
 
 class Kafka(Example):
     name = "python-kafka-retry-topic"
-    title = "[Python on Kafka, with a retry topic](../../infra/examples/kafka/consumer.py)"
     broker = "kafka"
 
     def __init__(self, context: Context) -> None:
@@ -51,19 +50,16 @@ class Kafka(Example):
 
 class OrderedKafka(Kafka):
     name = "python-kafka-ordered"
-    title = "[Python on Kafka, in order](../guides/kafka.md)"
     module = "consumer_ordered"
 
 
 class MinimalKafka(Kafka):
     name = "python-kafka-minimal"
-    title = "[Python on Kafka, the guide's consumer](../guides/kafka.md#write-the-consumer)"
     module = "consumer_minimal"
 
 
 class RabbitMq(Example):
     name = "python-rabbitmq"
-    title = "[Python on RabbitMQ](../guides/brokers.md#rabbitmq)"
     broker = "rabbitmq"
 
     def __init__(self, context: Context) -> None:
@@ -80,7 +76,6 @@ class RabbitMq(Example):
 
 class Nats(Example):
     name = "python-nats"
-    title = "[Python on NATS](../guides/brokers.md#nats-jetstream)"
     broker = "nats"
 
     def send(self, orders: Sequence[str], partition: int) -> None:

@@ -21,7 +21,6 @@ class Gunicorn(PythonServer):
     """Its one sync worker serves the unrelated requests too."""
 
     name = "gunicorn"
-    title = "[WSGI middleware under gunicorn](../guides/http-apis.md#use-the-python-middleware)"
 
     def process(self, log: Path) -> Process:
         return self.serve(log, "gunicorn", f"--bind=127.0.0.1:{self.port}", "flask_api:app")
@@ -29,7 +28,6 @@ class Gunicorn(PythonServer):
 
 class Uvicorn(PythonServer):
     name = "uvicorn"
-    title = "[ASGI middleware under uvicorn](../guides/http-apis.md#fastapi)"
 
     def process(self, log: Path) -> Process:
         return self.serve(log, "uvicorn", f"--port={self.port}", "fastapi_api:app")

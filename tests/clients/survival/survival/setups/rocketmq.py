@@ -14,7 +14,6 @@ SOURCE = ROOT / "tests/clients/survival/apps/rocketmq/Billing.java"
 
 class PlainRocketMq(Application):
     name = "java-rocketmq"
-    title = "[RocketMQ in plain Java](../guides/rocketmq.md#use-plain-java)"
     build = ". tests/support/java.sh; build_java"
     runs_unprotected = False
 

@@ -10,7 +10,6 @@ from ..web import WebApplication
 
 class Axum(WebApplication):
     name = "axum"
-    title = "[axum](../../shared/client/README.md#add-idempotency-key-to-an-api)"
 
     def process(self, log: Path) -> Process:
         env = self.context.env | {"ADDRESS": f"127.0.0.1:{self.port}"}
@@ -19,7 +18,6 @@ class Axum(WebApplication):
 
 class Actix(Axum):
     name = "actix"
-    title = "[actix-web](../../shared/client/README.md#add-idempotency-key-to-an-api)"
 
 
 SETUPS: list[type[Application]] = [Axum, Actix]

@@ -15,7 +15,6 @@ from ..queues import ROCKETMQ_JAVA_OPTION, KafkaTopic, RabbitQueue, RocketMqTopi
 from ..web import WebApplication, get_unrelated
 
 TARGET = ROOT / "tests/clients/survival/apps/spring/target"
-GUIDE = "../guides/spring-boot.md"
 # A jar on the class path changes Spring Boot's defaults, so each recipe gets only its own.
 OPTIONAL_JARS = {
     "kafka": "kafka",
@@ -96,7 +95,6 @@ class Listener(SpringApplication):
 
 class Kafka(Listener):
     name = "spring-kafka"
-    title = f"[Spring `@KafkaListener`]({GUIDE}#protect-a-listener)"
     profile = "kafka"
     libraries: ClassVar[Sequence[str]] = ("kafka",)
 
@@ -112,7 +110,6 @@ class Kafka(Listener):
 
 class StreamOnKafka(Kafka):
     name = "spring-stream-kafka"
-    title = f"[Spring Cloud Stream]({GUIDE}#use-spring-cloud-stream) on Kafka"
     profile = "stream"
     libraries = ("kafka", "stream")
     # The guide says that a key in doubt blocks all partitions of the binder's consumer.
@@ -121,7 +118,6 @@ class StreamOnKafka(Kafka):
 
 class Rabbit(Listener):
     name = "spring-rabbitmq"
-    title = f"[Spring `@RabbitListener`]({GUIDE}#use-rabbitmq)"
     profile = "rabbitmq"
     libraries: ClassVar[Sequence[str]] = ("rabbitmq",)
 
@@ -138,7 +134,6 @@ class Rabbit(Listener):
 
 class StreamOnRabbit(Rabbit):
     name = "spring-stream-rabbitmq"
-    title = f"[Spring Cloud Stream]({GUIDE}#use-spring-cloud-stream) on RabbitMQ"
     profile = "stream"
     libraries = ("rabbitmq", "stream")
 
@@ -150,7 +145,6 @@ class StreamOnRabbit(Rabbit):
 
 class RocketMq(Listener):
     name = "spring-rocketmq"
-    title = "[Spring `@RocketMQMessageListener`](../guides/rocketmq.md)"
     profile = "rocketmq"
     libraries = ("rocketmq",)
 
@@ -166,19 +160,16 @@ class RocketMq(Listener):
 
 class Transactional(RocketMq):
     name = "spring-transactional"
-    title = f"A `@Transactional` RocketMQ listener that calls an [annotated service]({GUIDE})"
     profile = "transactional"
 
 
 class Filter(SpringApplication, WebApplication):
     name = "spring-filter"
-    title = "[Spring servlet filter](../guides/http-apis.md#use-the-spring-boot-servlet-filter)"
     profile = "filter"
 
 
 class Controller(SpringApplication, WebApplication):
     name = "spring-controller"
-    title = f"A Spring controller that calls an [annotated service]({GUIDE})"
     profile = "controller"
 
 

@@ -34,11 +34,6 @@ final class CloudStream implements Framework {
     }
 
     @Override
-    public String title() {
-        return "Spring Cloud Stream";
-    }
-
-    @Override
     public List<Option> options() {
         return List.of(
                 BINDER,

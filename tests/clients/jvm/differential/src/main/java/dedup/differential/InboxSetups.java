@@ -57,11 +57,6 @@ final class InboxSetups implements Subject {
     }
 
     @Override
-    public String title() {
-        return "Inbox mode";
-    }
-
-    @Override
     public List<Option> options() {
         return List.of(DATABASE, ACCESS, SOURCE, RETRY, ORDER, TRANSACTION, CALLER);
     }

@@ -114,20 +114,10 @@ public final class Main {
     private static void print(Case tested, Comparison comparison) throws IOException {
         Map<String, String> values = new LinkedHashMap<>();
         tested.setup().values().forEach((option, value) -> values.put(option.name(), value));
-        Map<String, List<String>> options = new LinkedHashMap<>();
-        tested.subject().options().forEach(option -> options.put(option.name(), option.values()));
         Map<String, Object> line = new LinkedHashMap<>();
         line.put("id", tested.id());
-        line.put("framework", tested.subject().title());
         line.put("setup", values);
         line.put("comparison", comparison);
-        line.put(
-                "refusals",
-                tested.refusals().stream()
-                        .map(Refusal::rule)
-                        .map(rule -> List.of(rule.subject().name(), rule.text()))
-                        .toList());
-        line.put("options", options);
         System.out.println(JSON.writeValueAsString(line));
     }
 }

@@ -2,7 +2,7 @@ package dedup.differential;
 
 import java.util.List;
 
-/** A choice that a framework offers. The names appear in the table of supported set-ups. */
+/** A choice that a framework offers. A failure prints its name and value. */
 record Option(String name, List<String> values) {
     Option(String name, String... values) {
         this(name, List.of(values));

@@ -23,11 +23,6 @@ final class RocketMq implements Framework {
     }
 
     @Override
-    public String title() {
-        return "RocketMQ";
-    }
-
-    @Override
     public List<Option> options() {
         return List.of(
                 CONSUME_MODE,

@@ -14,9 +14,4 @@ record Rule(String text, List<Option.Condition> conditions) {
         }
         return true;
     }
-
-    /** The option that the rule is about. The other conditions narrow it. */
-    Option subject() {
-        return conditions.get(0).option();
-    }
 }

@@ -45,11 +45,6 @@ final class SpringAmqp implements Framework {
     }
 
     @Override
-    public String title() {
-        return "Spring AMQP";
-    }
-
-    @Override
     public List<Option> options() {
         return List.of(
                 CONTAINER,

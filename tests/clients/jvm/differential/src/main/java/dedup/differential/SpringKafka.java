@@ -38,11 +38,6 @@ final class SpringKafka implements Framework {
     }
 
     @Override
-    public String title() {
-        return "Spring Kafka";
-    }
-
-    @Override
     public List<Option> options() {
         return List.of(
                 ACK_MODE,

@@ -8,8 +8,6 @@ interface Subject {
     /** The prefix of its set-ups' ids. */
     String id();
 
-    String title();
-
     /** Taken from the libraries' reference documentation. */
     List<Option> options();
 
