@@ -22,10 +22,6 @@ PANELS = [
     ("overview", "Decisions by tier", ""),
     ("topic", "Duplicates per new key", "emails"),
     ("topic", "Duplicates missed by a shorter window", "clicks"),
-    ("overview", "Request latency by tier (p99)", ""),
-    ("overview", "Round trip from region to home (p50)", ""),
-    ("service", "CPU usage", ""),
-    ("service", "Database calls per second", ""),
 ]
 FILL = {
     "$__rate_interval_ms": "10000",
@@ -34,7 +30,6 @@ FILL = {
     "$__range": "2m",
     "$region": ".*",
     "$instance": ".*",
-    "$home": ".*",
 }
 
 

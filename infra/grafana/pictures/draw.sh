@@ -57,4 +57,3 @@ picture() { # NAME FIRST LAST ROWS
 }
 picture overview 0 3 2
 picture topic 4 5 1
-picture service 6 9 2
