@@ -1,5 +1,5 @@
 //! The id of a deployment, which is all regions of one installation. It distinguishes the deployment from its restored copies, which have
-//! the same secret.
+//! the same secret because the digests of their keys depend on it.
 
 use std::fmt;
 

@@ -1,5 +1,7 @@
 //! Encodes the times in the rows of a segment (a partition of `dedup.claims`) in 4 bytes each, relative to the segment's base time
 //! (`dedup.segments.origin_ms`). `dedup.t_in` and `dedup.t_out` do this in SQL.
+//!
+//! A row has three such times. With the usual 8 bytes each, its columns would not fit in 56 bytes.
 
 /// "Forever", as a time in milliseconds.
 pub const FOREVER_MS: i64 = i64::MAX;

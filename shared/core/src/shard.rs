@@ -1,4 +1,7 @@
 //! Maps a key to one of its shards, the homes over which its prefix is spread. `dedup.shard_index` in SQL computes the same.
+//!
+//! The shard depends on the key's text, not its digest. SQL callers must choose a database without knowing the secret, and digests change
+//! whenever a whole topic or group is forgotten.
 
 use sha2::{Digest, Sha256};
 

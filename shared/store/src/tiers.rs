@@ -26,6 +26,9 @@ pub struct Validity<'a> {
     home: &'a Home,
     /// What a valid entry has: a hash that identifies the home's database and server process, and a number that rises with each failover or
     /// restore (the incarnation). `None` before the first connection.
+    ///
+    /// No entry is valid until then, even during an outage. The home would not know of this instance, and could report a forget as done
+    /// while the instance still returned `duplicate`. Nor could the instance tell whether an entry predates a restore or failover.
     identity: Option<(Uuid, i32)>,
     /// An upper bound of the home's time, so that an entry near its expiry is a miss.
     now_ms: i64,

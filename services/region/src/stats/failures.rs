@@ -17,7 +17,9 @@ pub const EVENT: &str = "event";
 
 /// A streak ends after this time without a failure. It matches the console's period "now", which covers up to two minutes.
 const STREAK_TIMEOUT: Duration = Duration::from_secs(120);
+/// The limit on tracked streaks, so that an incident in many topics cannot exhaust memory.
 const STREAKS_MAX: usize = 1_000;
+/// A report has only this many streaks: those with the most failures.
 const REPORTED_MAX: usize = 50;
 
 struct Streak {

@@ -1,7 +1,7 @@
 //! Statistics of the whole deployment: verdict counts by region, topic and group.
 //!
 //! Requests add to `counters`, which the `recorder` stores in this region's home. `regions`, `history` and `ages` combine what all homes
-//! have stored.
+//! have stored. Instances do not know each other, but each of them reaches every home.
 
 pub mod ages;
 mod backlog;

@@ -2,6 +2,7 @@
 //!
 //! Each combination of labels has a counter that is bound to those labels once, so counting a verdict needs no label lookup. Label values
 //! come from limited sets: the configured regions, the registered topics, a limited number of consumer groups, and enums.
+//! Every series has a `region` label, so that queries need no join with `target_info`.
 //!
 //! A decision is a verdict with its details. Its tier is where the key was looked up: `Local` (memory), `Hot` (Redis), `Warm` (Postgres) or
 //! `Cold` (an archive of older keys).

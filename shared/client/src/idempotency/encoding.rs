@@ -6,6 +6,7 @@ use flate2::read::{MultiGzDecoder, ZlibDecoder};
 
 use super::{Reason, Reply};
 
+/// The limit on a decompressed body, because a small stored one can expand enormously.
 const DECODED_BYTES_MAX: usize = 2 << 20;
 /// These headers describe the compressed bytes.
 const ENCODED_ONLY: [&str; 6] = ["content-encoding", "content-digest", "content-md5", "digest", "etag", "repr-digest"];

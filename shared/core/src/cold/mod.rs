@@ -1,6 +1,9 @@
 //! The binary formats of the cold tier. The janitor compacts each old segment (a partition of `dedup.claims`) into an immutable archive.
 //! Digest blocks store an archive's keys, and Bloom filters rule out the segments and archives that lack a key.
 //!
+//! A window of months needs storage that is far smaller than table rows, yet takes few reads per lookup. All archives share one table of
+//! blocks, so building one needs no DDL. Each block has its own checksum, so damage fails only the lookups in that block's range.
+//!
 //! Both use only the first 72 bits of a key's [`Digest`](crate::Digest), and this must never change. Filters hash the first 64 bits, and
 //! blocks store all 72.
 

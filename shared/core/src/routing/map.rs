@@ -52,6 +52,7 @@ pub struct PrefixMove {
     /// Identifies this attempt to copy the prefix. It is unrelated to a [`Run`].
     pub run: Uuid,
     /// A random label for the last changes that were sent, unrelated to [`Position`]. A target with the source's label has them all.
+    /// A counter could repeat after a restore.
     pub position: Option<Uuid>,
     /// The source's last [epoch](Position::epoch) before the switch. Only the source records it.
     pub epoch: Option<i32>,
@@ -70,6 +71,7 @@ pub struct Position {
     /// The Postgres timeline, which rises with each promotion. It follows the epoch in a fencing token.
     pub timeline: i32,
     /// A counter that rises about once a second while the home issues fencing tokens or ids. It is unrelated to Postgres's checkpoints.
+    /// The counter of those tokens would not do: its value can be read before it is durable, so a crash would look like a restore.
     pub checkpoint: i64,
 }
 

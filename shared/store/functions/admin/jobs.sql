@@ -1,6 +1,7 @@
 -- Forget jobs, which delete the keys of a topic that were first seen in a range of time, so that
 -- they can be accepted again. A service instance queues a job in each home (start_job_v1), and the
--- home's janitor runs it in steps (job_step_v1).
+-- home's janitor runs it in steps (job_step_v1). Each home needs its own job, because one home's
+-- grant of a key may lie inside the range while another's lies outside.
 --
 -- A key's record (base/record.sql; dedup.fact when decoded) names no topic, so a job goes through
 -- the topic's texts: the rows of dedup.claim_texts with each record's group and key. A key can also

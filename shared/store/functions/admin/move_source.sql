@@ -3,7 +3,11 @@
 -- to other homes, the targets. The source copies its data to the targets, while triggers log
 -- further changes in dedup.move_changes. It sends those too, and then hands the prefix over in one
 -- commit, the switch. Its row in dedup.moves goes through the states copying, copied, switched and
--- done. docs/decisions.md (23) explains the design.
+-- done.
+--
+-- Triggers also see the writes of applications that call the SQL API, and need no logical
+-- replication. A switch in one commit needs no membership protocol. Nothing rebalances shards,
+-- because Postgres replication can move a whole shard to another server.
 
 -- Logs the digest (the hash of the key or entity) of a changed row. TG_ARGV[0] names the table.
 CREATE OR REPLACE FUNCTION dedup.log_move_change() RETURNS trigger

@@ -9,7 +9,8 @@
 -- A home's `runs` are its periods from one server start to the next (health/history.sql). A move
 -- (dedup.moves) is one execution of `dedup reshard`, and moves.run is its id.
 --
--- dedup_core::HomeState has the rules, and docs/decisions.md (25) the reasons.
+-- dedup_core::HomeState has the rules, and "Verify ownership across homes" in docs/decisions.md
+-- has the reasons.
 
 -- Rises with every fence or block of ids that the home issues.
 CREATE OR REPLACE FUNCTION dedup.issued_count() RETURNS bigint LANGUAGE sql AS $$

@@ -5,10 +5,14 @@
 -- tie-breaker. The revision is this home's own change counter. It is negative while the topic is
 -- closed, which stops its requests. A generation is a counter that is hashed into every key's
 -- digest, so raising it forgets a topic or group: all its keys can be accepted again.
+--
+-- Requests name the revision that they used. The version would not be enough, because two homes can
+-- assign the same version to different changes.
 
 -- Notes that the topic has keys that are retained until p_until, for await_closed_v1. The stored
 -- time includes a margin, so that most calls write nothing: an eighth of the remaining time, from a
--- second to an hour.
+-- second to an hour. The table has no unique index, so concurrent inserts never wait for each
+-- other.
 CREATE OR REPLACE FUNCTION dedup.mark_topic_used(p_topic int, p_until bigint, p_now bigint)
   RETURNS void LANGUAGE plpgsql AS $$
 BEGIN

@@ -2,6 +2,9 @@
 -- it does not own yet: only their owner can detach and drop them. `dedup migrate` and
 -- janitor/prepare.sql call it. Does nothing in a home without separate roles, where that role does
 -- not own dedup.claims.
+--
+-- A SECURITY DEFINER function could not replace that ownership, because DETACH CONCURRENTLY cannot
+-- run in a function.
 CREATE OR REPLACE FUNCTION dedup.give_segments_to_janitor() RETURNS void LANGUAGE plpgsql
   SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

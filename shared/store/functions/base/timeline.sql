@@ -5,6 +5,10 @@
 -- Normally it is the WAL timeline, which rises with every promotion. Where the WAL functions are
 -- refused, as on Aurora, it counts server starts, because a failover or restore runs on another
 -- server.
+--
+-- pg_upgrade resets the WAL timeline. A home issues no fences on a timeline below the highest that
+-- it has recorded, until an operator raises its epoch (home.sql). It cannot do that itself, because
+-- it cannot tell an upgrade from a restored copy that runs beside the original.
 
 -- The Postgres timeline, which is the first 8 hex digits of the current WAL file's name.
 CREATE OR REPLACE FUNCTION dedup.wal_timeline() RETURNS int LANGUAGE sql VOLATILE AS $$

@@ -122,7 +122,8 @@ CREATE OR REPLACE FUNCTION dedup.row_of_record(p_item int, p_status text, p_reco
          )::dedup.finish_row $$;
 
 -- The response to a request that changes nothing, because p_record is not its running claim. It
--- distinguishes the retry of an applied request from a token that is no longer valid.
+-- distinguishes the retry of an applied request from a token that is no longer valid. A client
+-- repeats a release whose response was lost, and an error would suggest that it had lost its lease.
 CREATE OR REPLACE FUNCTION dedup.unchanged_row(p_item int, p_record dedup.fact, p_operation text,
     p_request dedup.finish_item) RETURNS dedup.finish_row LANGUAGE plpgsql STABLE AS $$
 DECLARE

@@ -3,9 +3,10 @@
 -- `on_failure: hold`, a claim is held if it is released as failed, or if its lease or window ends
 -- while it is running.
 --
--- The row keeps its original expiry, so that a change of the policy rewrites no records. Instead,
--- the lookup reports in the decoded record (dedup.fact) that it never expires, so every verdict
--- treats it correctly without knowing about holds.
+-- The row keeps its original expiry, because nothing writes when a lease expires, and so that a
+-- change of the policy rewrites no records. Instead, the lookup reports in the decoded record
+-- (dedup.fact) that it never expires, so every verdict treats it correctly without knowing about
+-- holds. Code that reads rows directly, such as an export, must test for holds itself.
 
 -- Whether a claim would be held under that policy. `ends` is the end of its lease, and `expires`
 -- the end of its window. An open claim is either running or stored as in_doubt (base/record.sql).

@@ -20,7 +20,9 @@ CREATE OR REPLACE FUNCTION dedup.no_request_hash() RETURNS bigint LANGUAGE sql I
 -- ON CONFLICT would make every insert 50% more expensive.
 --
 -- Request hashes, fingerprints, leases and attempts are optional. A check has no lease, and a lease
--- ends with its window at the latest. p_fence_prefix is the high bits of the new fences.
+-- ends with its window at the latest. p_fence_prefix is the high bits of the new fences. Each
+-- record needs its own fence, because fallback/reconcile.sql identifies grants by it. The fences of
+-- different keys need not follow the order of their commits.
 --
 -- An operator can delete ("forget") a key, so that it is accepted again. That allows a race: after
 -- this call has chosen a fence, another accepts the key with a higher one, an operator deletes that

@@ -7,7 +7,8 @@
 -- of one row of dedup.packed_texts, which is never updated. A packed text is current only while a
 -- record with its fence exists and is not done. To unpack a text is to give it a row of its own in
 -- dedup.claim_texts, which takes precedence. That happens if the text changes, outlives its claim,
--- or is still current when sweep_packed_texts_v1 removes its packed row.
+-- or is still current when sweep_packed_texts_v1 removes its packed row. A row per claim, with
+-- its indexes and its deletion, would cost nearly as much as the claim itself.
 --
 -- Only a transaction that has locked or written a record may write its row in dedup.claim_texts. It
 -- must then update dedup.unfinished_claims, from which claims are listed (unfinished.sql).

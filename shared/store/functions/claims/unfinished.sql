@@ -1,5 +1,7 @@
 -- Maintains dedup.unfinished_claims, an index from which claims are listed and counted without
--- reading any other key. Verdicts never use it.
+-- reading any other key. Verdicts never use it. dedup.claim_texts would not do, because it also has
+-- released and completed keys: a bounded scan could miss every held key, and a full scan grows with
+-- the home.
 --
 -- It has a row for each record that is not done and whose text (its group, key, owner and note) has
 -- a row in dedup.claim_texts. A transaction that changes the record or the text calls index_claims

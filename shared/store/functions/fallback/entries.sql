@@ -8,6 +8,9 @@
 --   deferred     id < 0   An open claim of an `eventual` topic. It is delivered once it has ended.
 --   queued       id > 0   It waits for delivery, in the order of its id.
 --   in delivery  moving   Still queued, but the key's home may have it, so it must not change.
+--
+-- If a claim in delivery were extended here, the key's home could see the old lease expire and
+-- grant the key again.
 
 CREATE OR REPLACE FUNCTION dedup.is_deferred(p_entry dedup.journal) RETURNS boolean
   LANGUAGE sql IMMUTABLE AS $$ SELECT p_entry.id < 0 $$;
@@ -161,7 +164,7 @@ END $$;
 
 -- Queues the deferred claims that should wait no longer, at most 1,000 per topic: those whose topic
 -- is no longer `eventual`, and those whose lease expired over a minute ago. The latter are
--- released, so a later completion gets lease-lost.
+-- released, so that they cannot complete after another grant. A later completion gets lease-lost.
 CREATE OR REPLACE FUNCTION dedup.queue_deferred(p_for text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   v_before   bigint := dedup.now_ms() - 60000;

@@ -132,7 +132,8 @@ CREATE OR REPLACE FUNCTION dedup.grants_overlap(p_grant dedup.past_grants, p_oth
   RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
   SELECT p_grant.first_seen_ms < p_other.until_ms AND p_other.first_seen_ms < p_grant.until_ms $$;
 
--- Whether both were granted to retries of one request.
+-- Whether both were granted to retries of one request. An inbox receipt replaces the request hash
+-- (base/record.sql), so a retry that has completed with one is reported as a false conflict.
 CREATE OR REPLACE FUNCTION dedup.is_same_request(p_grant dedup.past_grants, p_other dedup.past_grants)
   RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
   SELECT p_grant.request_hash = p_other.request_hash

@@ -40,8 +40,9 @@ CREATE OR REPLACE FUNCTION dedup.grant_of_entry(p_from text, p_entry dedup.journ
     p_entry.fingerprint, p_entry.topic, p_entry.grp, p_entry.key $$;
 
 -- Whether the incoming record replaces the existing one. The record that restricts new requests
--- more wins (see dedup.strength), and the existing one wins a tie. But if both leave the key free
--- (strength 1), the later one wins, because it has the current attempt.
+-- more wins (see dedup.strength), and the existing one wins a tie, because it may already be in
+-- caches. But if both leave the key free (strength 1), the later one wins, because it has the
+-- current attempt.
 CREATE OR REPLACE FUNCTION dedup.is_stronger(p_incoming dedup.fact, p_existing dedup.fact, p_rules int)
   RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
@@ -57,7 +58,7 @@ END $$;
 
 -- Whether two grants count as one, because retries of one request reached two homes. Either token
 -- may then finish the claim. A release ends a grant, and two fences of one home are always two
--- grants.
+-- grants. The two must overlap in time, or an old attempt's token could complete a later attempt.
 CREATE OR REPLACE FUNCTION dedup.is_one_grant(incoming dedup.past_grants, existing dedup.past_grants,
     p_home_fence bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN

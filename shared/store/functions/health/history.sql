@@ -1,6 +1,6 @@
--- Detects and records the loss of keys in a failover or restore, so that operators are told
--- (docs/decisions.md, 29). admin/ownership.sql updates the runs, and service instances call
--- check_last_write_v1. The one row of dedup.ownership stores:
+-- Detects and records the loss of keys in a failover or restore, so that operators are told.
+-- admin/ownership.sql updates the runs, and service instances call check_last_write_v1. The one
+-- row of dedup.ownership stores:
 --   a loss        a period whose keys the home may lack
 --   runs          the periods under one server start and one epoch, which is a counter that a
 --                 restore, import or reshard raises (base/home.sql)

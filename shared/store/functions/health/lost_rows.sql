@@ -90,7 +90,8 @@ BEGIN
   END IF;
 END $$;
 
--- Names the tables that have lost rows since they were last sampled.
+-- Names the tables that have lost rows since they were last sampled. It wrongly includes an open
+-- segment after a VACUUM FULL, if all of that segment's inserts were rolled back.
 CREATE OR REPLACE FUNCTION dedup.emptied_tables() RETURNS SETOF text LANGUAGE plpgsql STABLE AS $$
 BEGIN
   RETURN QUERY

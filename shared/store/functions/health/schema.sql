@@ -1,7 +1,9 @@
 -- Compares the Postgres catalog with dedup.required_objects, and repairs the differences. A missing
 -- or invalid object is called a fault. A partial restore can cause one, and without a unique index
 -- a key could be accepted twice. Instances and the janitor call verify_schema_v1 in the background,
--- and only `dedup recover` calls repair_schema_v1 (docs/decisions.md, 29).
+-- and only `dedup recover` calls repair_schema_v1. `dedup migrate` must not, because it runs
+-- unattended: if it built the indexes of a half-loaded dump, the home would look complete although
+-- rows were missing.
 
 -- Returns one row: the names of a table's columns with these numbers, separated by commas.
 CREATE OR REPLACE FUNCTION dedup.column_names(p_table oid, p_numbers int2[]) RETURNS SETOF text

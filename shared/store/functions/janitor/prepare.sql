@@ -32,7 +32,8 @@ BEGIN
 END $$;
 
 -- Creates a segment and returns its id. Its tables are attached after they are created, because
--- PARTITION OF would lock the parent against every request.
+-- PARTITION OF would lock the parent against every request. They keep the default fillfactor. Free
+-- space in each page would save completions an index entry, but every check would pay for it too.
 CREATE OR REPLACE FUNCTION dedup.prepare_segment_v1() RETURNS int LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -101,7 +101,8 @@ END $$;
 
 -- If a machine orders by arrival, no verdict depends on the history, so the janitor trims it later
 -- and in bulk. An entity requests a trim once per this many events. Readers skip the events that
--- are due to be trimmed.
+-- are due to be trimmed. Raising a machine's `history` can therefore bring back up to seven events.
+-- With event time, the history decides which events are stale, so the request itself trims it.
 CREATE OR REPLACE FUNCTION dedup.events_per_trim() RETURNS int
   LANGUAGE sql IMMUTABLE AS $$ SELECT 8 $$;
 

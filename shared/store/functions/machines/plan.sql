@@ -12,6 +12,9 @@
 -- Reads what the plan depends on. `entities` are those that exist, sorted by digest. `records`,
 -- with their verdicts, and `decisions` have one element per event, or are null if no record was
 -- found. `stored` has all rows of dedup.claims that the lookup read.
+--
+-- STABLE gives all reads one snapshot. With two, an event could be found to be a duplicate, while
+-- the next event was judged against the entity's state from before it.
 CREATE OR REPLACE FUNCTION dedup.read_event_state(p_context dedup.context, p_machines dedup.machines,
     p_events dedup.incoming_event[], p_candidates uuid[], p_locations int[],
     OUT entities dedup.entities[], OUT records dedup.found_record[], OUT stored dedup.claims[],

@@ -3,7 +3,8 @@
 -- A series has the counts of one topic, home of the keys and consumer group. dedup.stats_totals has
 -- its running totals, and dedup.stats_minutes the totals at the start of each minute in which it
 -- changed. The count of a period is the total now minus the total at the period's start. The topic
--- `*` sums all series.
+-- `*` sums all series. Summing a row per minute instead would be too slow for the console, and with
+-- totals, deleting old minutes only lowers the resolution.
 --
 --   home    the home's name, a space and the group. The group is empty for applications that call
 --           the SQL functions. The name alone stands for the groups beyond the limit (record.sql)

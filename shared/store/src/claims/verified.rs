@@ -18,7 +18,7 @@ use crate::postgres::Identity;
 pub struct Version {
     /// A random value that the home replaces with each such change.
     pub id: Uuid,
-    /// Reveals a switch to a promoted standby, which changes no table.
+    /// Reveals a switch to a promoted standby, which changes no table. A connection pooler can make that switch unnoticed.
     pub server_start: SystemTime,
     /// Rises with a failover or restore.
     pub incarnation: i32,

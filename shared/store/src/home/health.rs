@@ -1,7 +1,8 @@
 //! Whether a home can be used.
 //!
 //! Its monitor, the background task in `monitor/`, marks it as up or down. If requests keep failing, health reports show the home as down,
-//! but requests are still sent, because some may succeed, such as duplicates on a full disk.
+//! but requests are still sent, because some may succeed, such as duplicates on a full disk. If failures changed the routing, one bad
+//! request or an overload could also make another home decide in this one's place.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,6 +1,9 @@
 //! Prevents a process whose configuration names a restored copy from using the original's homes.
 //!
 //! `dedup recover --as-copy` turns a restored backup into a copy: a separate deployment with its own id, as for a restore rehearsal.
+//!
+//! Only a copy among the homes of the process's own region counts. Otherwise a wrong address for another region could take a production
+//! instance out of service.
 
 use futures_util::future::join_all;
 

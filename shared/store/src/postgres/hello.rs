@@ -256,6 +256,7 @@ pub fn check_home(
                 problems.push(HomeProblem::UnsyncedStorage(name));
             }
         }
+        // `remote_write` is too weak, because the standby's operating system may crash too.
         if matches!(hello.synchronous_commit.as_str(), "off" | "local" | "remote_write") {
             problems.push(HomeProblem::WeakDurability(format!("synchronous_commit is {}", hello.synchronous_commit)));
         }

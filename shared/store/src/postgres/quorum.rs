@@ -56,6 +56,7 @@ pub(crate) fn split_brain_risk(setting: &str, own: &str, includes_primary: bool)
         Ok(quorum) => quorum?,
         Err(why) => return Some(format!("cannot parse synchronous_standby_names {setting:?}: {why}")),
     };
+    // Patroni sets this just after a failover. Instances then wait until it names the nodes again.
     if quorum.names.iter().any(|name| name == "*") {
         return Some(format!(
             "synchronous_standby_names is {setting:?}: * matches any number of standbys, so two primaries could both commit \

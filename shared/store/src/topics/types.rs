@@ -34,6 +34,7 @@ pub struct TopicSpec {
 impl TopicSpec {
     /// Returns these settings as an update of `old`. For a machine, it also returns the states that must have no entities.
     pub(crate) fn as_update_of(&self, old: &TopicPolicy) -> Result<(Self, BTreeSet<String>), TopicsError> {
+        // With another region, stored keys would be looked up in another home, and accepted again.
         if self.default_region != old.default_region {
             return Err(TopicsError::RegionFixed { setting: "default_region" });
         }

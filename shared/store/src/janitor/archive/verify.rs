@@ -15,7 +15,7 @@ use crate::janitor::error::TaskError;
 
 /// Fails unless the blocks hold exactly the keys of the source, and the Bloom filter holds them all.
 ///
-/// It also looks up the first, middle and last key of each block through the SQL function that requests use.
+/// It also looks up the first, middle and last key of each block through the SQL function that requests use. That is too slow for all keys.
 pub(super) async fn verify(
     tx: &Transaction<'_>,
     mut source: DistinctKeys<'_>,
