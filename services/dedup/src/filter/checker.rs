@@ -68,6 +68,7 @@ impl Checker {
                     Some(began) if result.is_archived_after(began.as_deref()) => return Err(StopReason::Archived),
                     _ => Outcome::Duplicate,
                 },
+                Some(Verdict::Unfinished) => Outcome::Bad(LineError::Unfinished),
                 Some(Verdict::Unknown) => {
                     return Err(StopReason::Fatal(anyhow::anyhow!("the service returned an unknown verdict; upgrade dedup")));
                 }

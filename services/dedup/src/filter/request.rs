@@ -130,14 +130,17 @@ impl ItemResult<'_> {
     }
 }
 
-/// The verdicts that the filter distinguishes. A key with a current or earlier claim counts as a duplicate. An unknown verdict could mean
-/// anything, so it stops the run.
+/// The verdicts that the filter distinguishes. An unknown verdict could mean anything, so it stops the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     First,
-    #[serde(alias = "in_progress", alias = "mismatch", alias = "exhausted", alias = "in_doubt")]
+    /// Includes `mismatch`, which the filter can get only for a key that another caller has stored.
+    #[serde(alias = "mismatch")]
     Duplicate,
+    /// A consumer has claimed the key, and may never do its work.
+    #[serde(rename = "in_progress", alias = "in_doubt", alias = "exhausted")]
+    Unfinished,
     #[serde(other)]
     Unknown,
 }

@@ -25,6 +25,8 @@ pub enum LineError {
     NotText,
     #[error("the service rejected the key: {0}")]
     Rejected(Box<str>),
+    #[error("a consumer in this group has claimed the key and not finished; filter the line again later, or pass another --group")]
+    Unfinished,
 }
 
 impl LineError {

@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 
 use self::runs::{command, filter, first_occurrences, id, run_id, topic};
-use crate::support::api::{get, http, topic_with};
+use crate::support::api::{claim, get, http, release, topic_with};
 use crate::support::harness::{dedup_command, run, url};
 
 /// Filters real text: this machine's package names, doubled and shuffled. Each name is printed once, in the order of first occurrence, and
@@ -44,6 +44,28 @@ fn package_names_come_out_once_and_in_order() {
         assert!(first.err.contains(&summary), "{}", first.err);
         let second = filter(&url, &topic, &args, &input).await;
         assert_eq!((second.code, second.out.as_str()), (Some(0), ""), "{}", second.err);
+    });
+}
+
+#[test]
+fn a_line_whose_key_has_an_unfinished_claim_is_reported_instead_of_dropped() {
+    run(async {
+        let url = url("eu", 0).await;
+        for (policy, verdict) in [
+            (json!({"window_ms": 86_400_000}), "in_progress"),
+            (json!({"window_ms": 86_400_000, "on_failure": "hold"}), "in_doubt"),
+            (json!({"window_ms": 86_400_000, "max_attempts": 1}), "exhausted"),
+        ] {
+            let topic = topic_with(&url, "claimed", policy).await;
+            let grant = claim(&url, &topic, json!({"key": "eu:b"})).await.is("first");
+            if verdict != "in_progress" {
+                release(&url, &grant.text("claim_token")).await;
+            }
+            claim(&url, &topic, json!({"key": "eu:b"})).await.is(verdict);
+            let output = filter(&url, &topic, &[], "eu:b\neu:c\n").await;
+            assert_eq!((output.code, output.out.as_str()), (Some(3), "eu:c\n"), "{verdict}: {}", output.err);
+            assert!(output.err.contains("line 1: a consumer in this group has claimed the key"), "{verdict}: {}", output.err);
+        }
     });
 }
 
