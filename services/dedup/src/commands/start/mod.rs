@@ -74,7 +74,7 @@ async fn serve(plan: &mut Plan, started: Instant) -> anyhow::Result<()> {
     }
     print_line(format!("Console: {}/console", super::healthcheck::url(&regions[0].settings.config)?));
     print_line(format!("{}: {}", if manifest.external_postgres { "Logs" } else { "Data and logs" }, dir.path().display()));
-    print_line(format!(r#"Try: curl --json '{{"key":"order-1"}}' {}/v1/topics/default/checks"#, regions[0].url()));
+    print_line(format!(r#"Try: curl --json '{{"key":"order-1"}}' {}/v1/topics/default/claims"#, regions[0].url()));
     print_line(format!("Ready in {:.1} s. Press Ctrl-C to stop.", started.elapsed().as_secs_f64()));
 
     let supervisors = regions.iter_mut().flat_map(|region| [&mut region.stores, &mut region.services]);
