@@ -22,7 +22,7 @@ print_group() {
         echo differential monitoring spring-old-boot spring-mariadb typescript-runtimes go-libraries kubernetes generated-clients
         echo charts compose openapi dashboards
         ;;
-    # These run Cargo, depend on real timeouts, or regenerate the same page of the manual.
+    # These run Cargo, or depend on real timeouts.
     extended-exclusive)
         echo doc benchmarks upgrade install matrix pooler differential-pairs spring-pairs survival schemathesis image
         echo load-balancers systemd payments-full
