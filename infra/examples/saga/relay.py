@@ -1,4 +1,4 @@
-"""Sends to one service what a home's outbox has for it.
+"""Publishes the messages for one service from a home's outbox table.
 
 PYTHONPATH=../nats python relay.py payments nats://localhost "host=… dbname=dedup user=…"
 """
@@ -26,7 +26,7 @@ def forward(service, url, home):
         while True:
             with db.transaction():
                 events = [body for [body] in db.execute(TAKE, (service,))]
-                # Sent before they are gone: who dies in between sends them again, with the same ids.
+                # The delete commits only after the send, so a crash in between resends the messages with the same ids.
                 if events:
                     sent = producer.send(url, events)
                     if inspect.iscoroutine(sent):
