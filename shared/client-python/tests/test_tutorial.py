@@ -1,5 +1,6 @@
 """Runs the Python consumers of the project's README and tutorial, and compares their stdout and stderr with the page."""
 
+import os
 import re
 import subprocess
 import sys
@@ -20,5 +21,6 @@ def test_consumer_prints_what_the_page_shows(page, demo, tmp_path):
     subprocess.run([DEDUP_BIN, "topics", "create", own_topic, *options.split(), "--url", demo.eu], timeout=60, check=True)
     code = code.replace("http://localhost:8080", demo.eu).replace(f'"{topic}"', repr(own_topic))
     # In this process, pytest would capture the log records that a terminal shows.
-    consumer = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+    command, env = [sys.executable, "-c", code], os.environ | {"DEDUP_URL": demo.eu}
+    consumer = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, timeout=60, check=False)
     assert (consumer.stdout, consumer.stderr, consumer.returncode) == (shown, "", 0)
