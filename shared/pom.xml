@@ -4,7 +4,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>dedup</groupId>
   <artifactId>dedup-parent</artifactId>
-  <version>0.4.0</version>
+  <version>0.5.0</version>
   <packaging>pom</packaging>
   <description>Builds the Java client and the Spring Boot starter, and holds the shared build settings.</description>
   <licenses>

@@ -4,7 +4,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>dedup</groupId>
   <artifactId>dedup-java</artifactId>
-  <version>0.4.0</version>
+  <version>0.5.0</version>
   <packaging>pom</packaging>
   <description>The Java libraries and the Kafka relay of a dedup release.</description>
 

@@ -4,7 +4,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>dedup</groupId>
   <artifactId>dedup-client</artifactId>
-  <version>0.4.0</version>
+  <version>0.5.0</version>
   <name>dedup-client</name>
   <description>Client of the dedup service: am I the first to handle this key?</description>
   <licenses>

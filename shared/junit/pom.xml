@@ -5,7 +5,7 @@
   <parent>
     <groupId>dedup</groupId>
     <artifactId>dedup-parent</artifactId>
-    <version>0.4.0</version>
+    <version>0.5.0</version>
   </parent>
   <artifactId>dedup-junit</artifactId>
   <description>Runs JUnit tests against a private dedup service, or an in-memory stand-in.</description>

@@ -5,7 +5,7 @@
   <parent>
     <groupId>dedup</groupId>
     <artifactId>dedup-parent</artifactId>
-    <version>0.4.0</version>
+    <version>0.5.0</version>
   </parent>
   <artifactId>dedup-spring-boot-starter</artifactId>
   <description>Runs Spring listeners, bean methods and HTTP requests once per key.</description>

@@ -10,7 +10,7 @@
   </parent>
   <groupId>example</groupId>
   <artifactId>spring-shop</artifactId>
-  <version>0.4.0</version>
+  <version>0.5.0</version>
   <description>An example shop that consumes events from Kafka or RocketMQ.</description>
 
   <properties>
@@ -21,7 +21,7 @@
     <dependency>
       <groupId>dedup</groupId>
       <artifactId>dedup-spring-boot-starter</artifactId>
-      <version>0.4.0</version>
+      <version>0.5.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>

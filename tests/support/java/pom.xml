@@ -5,7 +5,7 @@
   <parent>
     <groupId>dedup</groupId>
     <artifactId>dedup-parent</artifactId>
-    <version>0.4.0</version>
+    <version>0.5.0</version>
     <relativePath>../../../shared/pom.xml</relativePath>
   </parent>
   <artifactId>dedup-testkit</artifactId>

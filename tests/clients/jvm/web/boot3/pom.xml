@@ -5,7 +5,7 @@
   <parent>
     <groupId>dedup</groupId>
     <artifactId>dedup-web-tests</artifactId>
-    <version>0.4.0</version>
+    <version>0.5.0</version>
   </parent>
   <artifactId>dedup-web-tests-boot3</artifactId>
 </project>
