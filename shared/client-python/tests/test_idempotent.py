@@ -204,7 +204,7 @@ def test_a_key_of_several_parts_that_the_service_accepts_is_unchanged(once, clie
 
 def test_a_key_of_several_parts_gets_no_guessed_region(once, client, hold_topic):
     order = uuid.uuid4().hex
-    with pytest.raises(ConfigurationError, match='pass region="eu"'):
+    with pytest.raises(ConfigurationError, match=r'pass region="eu" .* unless their first part is the name of a region'):
         once(charge, topic=hold_topic, when_blocked="wait")(("acme", order))
     once(charge, topic=hold_topic, region="eu")(("acme", order))
     assert client.lookup(hold_topic, f"eu:acme:{order}")["home"]["state"] == "done"

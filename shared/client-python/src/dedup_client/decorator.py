@@ -388,7 +388,7 @@ class _Call:
         self._wait.leave(
             ConfigurationError(
                 f"{self._replayer.name} on topic {topic}: the service reads the first part of a key of several parts as its region; "
-                f'pass region="{region}" to @idempotent, which keeps the stored keys',
+                f'pass region="{region}" to @idempotent, which keeps the stored keys unless their first part is the name of a region',
                 code=rejection.problem.code,
             )
         )
