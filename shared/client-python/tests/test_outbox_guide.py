@@ -32,7 +32,7 @@ class Shop:
     def run(self, program: str = PROGRAM, status: int = 0) -> str:
         url = self.postgres.dsn(self.name).replace("postgresql:", "postgresql+psycopg:")
         done = subprocess.run(
-            [sys.executable, "-c", program.replace('topic="shop"', f'topic="{self.name}"')],
+            [sys.executable, "-c", program.replace('topic="shop-events"', f'topic="{self.name}"')],
             env=os.environ | {"DEDUP_URL": self.dedup.url, "DATABASE_URL": url},
             capture_output=True,
             text=True,
