@@ -56,7 +56,9 @@ def consume(broker: KafkaBroker, dedup: Dedup, deployment: Deployment, directory
         traces = _TRACE_ID.findall(headers)
         if len(traces) != 1:
             raise CheckError(f"{path} has {len(traces)} traceparent headers")
-        if "/claims" in path and traces[0] not in consumer_traces:
+        # Inbox mode completes the keys of several deliveries in one background request.
+        is_shared = deployment.mode.startswith("inbox") and path.startswith("/v1/claims/complete")
+        if "/claims" in path and not is_shared and traces[0] not in consumer_traces:
             raise CheckError(f"{path} is not in the trace of a delivery")
     if deployment.has_leases and len(requests) < DELIVERIES:
         raise CheckError(f"the proxy saw only {len(requests)} requests")
@@ -66,7 +68,7 @@ def consume(broker: KafkaBroker, dedup: Dedup, deployment: Deployment, directory
 def main() -> None:
     broker = KafkaBroker()
     with Dedup() as dedup, broker.server, work_dir() as directory:
-        # No lease is due for renewal, so every request about a claim belongs to a delivery.
+        # No lease is due for renewal, so no renewal is sent outside a delivery.
         dedup.create_topic("shop", lease_ms=600_000)
         broker.create_topics([])
         sender = {"spring.profiles.active": "kafka,send", "shop.events": str(EVENTS)}
