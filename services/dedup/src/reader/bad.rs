@@ -25,7 +25,7 @@ pub enum LineError {
     NotText,
     #[error("the service rejected the key: {0}")]
     Rejected(Box<str>),
-    #[error("a consumer in this group has claimed the key and not finished; filter the line again later, or pass another --group")]
+    #[error("a consumer in this group has claimed the key and not finished; filter the line again when it has")]
     Unfinished,
 }
 
