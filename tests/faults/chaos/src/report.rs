@@ -8,6 +8,9 @@ use dedup_checker::Outcome;
 
 use crate::faults::Fault;
 
+/// The state machine events that a conclusive run applies.
+pub(crate) const APPLIED_EVENTS_MIN: usize = 20;
+
 /// The minimum activity of a conclusive run.
 #[derive(Debug, Clone, Copy)]
 pub struct Thresholds {
@@ -52,7 +55,7 @@ impl Thresholds {
         need(outcome.contested_keys >= keys, format!("{} contested keys", outcome.contested_keys));
         need(outcome.takeovers >= self.takeovers, format!("{} takeovers", outcome.takeovers));
         need(!report.fault.expects_unknowns || outcome.unknowns >= self.unknowns, format!("{} unknown outcomes", outcome.unknowns));
-        need(report.fault.loses_data || outcome.events >= 20, format!("{} applied events", outcome.events));
+        need(report.fault.loses_data || outcome.events >= APPLIED_EVENTS_MIN, format!("{} applied events", outcome.events));
         let fallback_activity = format!("{} fallback responses, {} conflicts", outcome.provisional, outcome.conflicts);
         need(!report.fault.needs_fallback || (outcome.provisional >= 20 && outcome.conflicts > 0), fallback_activity);
         // A cut that lost no frames does not count.

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use crate::caller::HttpCaller;
 use crate::faults::{Fault, SHARDS};
 use crate::recorder::{Recorder, write};
-use crate::report::{Report, Thresholds};
+use crate::report::{APPLIED_EVENTS_MIN, Report, Thresholds};
 use crate::rig::Rig;
 use crate::sabotage::Sabotage;
 use crate::topics::TopicKey;
@@ -49,6 +49,8 @@ const WARM_UP: Duration = Duration::from_millis(1500);
 /// After the last fault has healed, calls must succeed again within this.
 const RECOVERY: Duration = Duration::from_secs(5);
 const MEASURED: Duration = Duration::from_millis(1500);
+/// How much longer the load may run to reach [`APPLIED_EVENTS_MIN`].
+const EVENTS_TIMEOUT: Duration = Duration::from_secs(15);
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time that a run may take besides its injections. A longer run is assumed to hang.
 const RUN_SLACK: Duration = Duration::from_secs(100);
@@ -108,6 +110,15 @@ async fn create_topics(testbed: &Testbed, fault: Fault) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Events wait while their home is down, so after a long outage their number would depend on the machine's speed. A run that still has
+/// too few fails its thresholds.
+async fn wait_for_events(workload: &Workload) {
+    let until = Instant::now() + EVENTS_TIMEOUT;
+    while workload.schemes.applied_events() < APPLIED_EVENTS_MIN && Instant::now() < until {
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
 async fn with_servers(plan: &Plan, testbed: Testbed, recorder: Arc<Recorder>, scratch: PathBuf, began: Instant) -> anyhow::Result<Report> {
     let fault = plan.fault;
     create_topics(&testbed, fault).await?;
@@ -156,6 +167,9 @@ async fn with_servers(plan: &Plan, testbed: Testbed, recorder: Arc<Recorder>, sc
     sleep(MEASURED).await;
     // Only calls sent before this time count towards the recovery rate.
     let to = recorder.now();
+    if !fault.loses_data {
+        wait_for_events(&workload).await;
+    }
     workload.stop.store(true, Ordering::Relaxed);
     for worker in workers {
         worker.await.context("a worker panicked")?;

@@ -35,6 +35,11 @@ pub struct Observations {
 }
 
 impl Observations {
+    /// Returns the number of events that have had an `applied` response so far.
+    pub fn applied_events(&self) -> usize {
+        self.recorded.lock().expect("the mutex is not poisoned").applied.len()
+    }
+
     /// Returns the observations together with the final entities. It reads their events through the API but their states from the table,
     /// because the API recomputes the state of an event-time entity from its events.
     pub async fn read(&self, workload: &Workload, rig: &Rig) -> anyhow::Result<Schemes> {
