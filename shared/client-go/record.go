@@ -56,7 +56,7 @@ func (c *Client) complete(ctx context.Context, leases []*lease, limit time.Durat
 // Neither must keep the claim open.
 func (c *Client) dropRejectedPart(ctx context.Context, id recordID, it *item) bool {
 	p := it.response.Problem
-	if p == nil || it.err.Advice != Stop || p.Status == http.StatusUnauthorized || p.rejectsClaimToken() {
+	if p == nil || it.err.Advice != Stop || p.Status == http.StatusUnauthorized || p.Status == http.StatusNotFound || p.rejectsClaimToken() {
 		return false
 	}
 	if it.request.Result == nil && it.request.Note == "" {

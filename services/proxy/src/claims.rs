@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use dedup_client::idempotency::{Reason, Reply};
 use dedup_client::{
-    Answer, Batch, BatchItem, ClaimRequest, Client, CompleteRequest, Decision, Error, Grant, Outcome, Refusal, ReleaseKind, StoredResult,
-    Verdict, new_request_id,
+    Answer, Batch, BatchItem, ClaimRequest, Client, CompleteRequest, Decision, Error, Grant, Outcome, Problem, Refusal, ReleaseKind,
+    Settled, StoredResult, Verdict, new_request_id,
 };
 use dedup_store::{chain, longer_in_tests};
 use tokio::sync::Semaphore;
@@ -162,7 +162,7 @@ impl ClaimClient {
     }
 
     /// Finishes a claim, retrying until the service accepts or permanently rejects the call. Returns whether it accepted.
-    pub async fn finish(&self, token: &str, mut finish: Finish) -> bool {
+    pub async fn finish(&self, token: &str, finish: Finish) -> bool {
         if let Finish::Done(outcome, result) = &finish
             && result
                 .as_ref()
@@ -176,21 +176,24 @@ impl ClaimClient {
         }
         loop {
             let attempt = match &finish {
-                Finish::Done(outcome, result) => self.client.complete(token, outcome.clone(), result.clone()).await,
+                Finish::Done(outcome, result) => self.complete(token, outcome, result.as_ref()).await,
                 Finish::Release(kind, note) => self.client.release_as(token, *kind, Some(note)).await,
                 Finish::Unknown(note) => self.client.extend(token, None, Some(note)).await,
             };
             let Err(error) = attempt else { return true };
-            let is_final = matches!(error.code(), Some("lease-lost" | "already-completed"));
-            match &mut finish {
-                // The service rejected the stored response. Recording the completion matters more, so retry without it.
-                Finish::Done(_, result) if is_permanent(&error) && !is_final && result.is_some() => *result = None,
-                _ if is_permanent(&error) => {
-                    tracing::warn!(error = chain(&error), "failed to record a request's outcome");
-                    return false;
-                }
-                _ => tokio::time::sleep(RETRY_DELAY).await,
+            if is_permanent(&error) {
+                tracing::warn!(error = chain(&error), "failed to record a request's outcome");
+                return false;
             }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// If the stored response is rejected, completes the claim without it, because the completion matters more.
+    async fn complete(&self, token: &str, outcome: &Outcome, result: Option<&StoredResult>) -> Result<Settled, Error> {
+        match self.client.complete(token, outcome.clone(), result.cloned()).await {
+            Err(error) if result.is_some() && may_concern_result(&error) => self.client.complete(token, outcome.clone(), None).await,
+            completed => completed,
         }
     }
 
@@ -255,6 +258,17 @@ fn completion_batcher(client: &Client) -> Batcher<CompleteRequest, bool> {
 
 /// Whether a retry cannot succeed.
 fn is_permanent(error: &Error) -> bool {
+    is_rejected(error) && !error.is_from_gateway()
+}
+
+/// Whether a completion could succeed without its stored response.
+fn may_concern_result(error: &Error) -> bool {
+    let is_unrelated = |problem: &Problem| problem.status == 404 || matches!(problem.code.as_str(), "lease-lost" | "already-completed");
+    is_rejected(error) && !error.problem().is_some_and(is_unrelated)
+}
+
+/// Whether the service or a gateway refused the request as it is.
+fn is_rejected(error: &Error) -> bool {
     // A 401 is retried, because the token file may be replaced at any moment.
     error.problem().is_some_and(|problem| !problem.may_retry()) && !error.is_unauthenticated()
 }

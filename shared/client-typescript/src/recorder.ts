@@ -209,7 +209,7 @@ function isFinal(problem: Problem): boolean {
 
 /** Returns nothing if a smaller request cannot help. */
 function withoutRejectedPart(item: Item, problem: Problem): Item | undefined {
-  if (isTemporary(problem) || problem.status === 401 || isFinal(problem)) return undefined;
+  if (isTemporary(problem) || [401, 404].includes(problem.status) || isFinal(problem)) return undefined;
   const field = ['result', 'note'].find((name) => item[name] !== undefined);
   return field ? { ...item, [field]: undefined } : undefined;
 }

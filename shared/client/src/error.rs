@@ -46,6 +46,12 @@ impl Error {
         self.problem().is_some_and(|problem| problem.status == 401)
     }
 
+    /// Whether the error status came from a proxy in front of the service. Even a 404 can then be temporary, as during a deploy.
+    #[must_use]
+    pub fn is_from_gateway(&self) -> bool {
+        self.code() == Some("")
+    }
+
     /// Whether the call may have taken effect despite the error. Retry with the same request id to find out.
     #[must_use]
     pub fn may_be_applied(&self) -> bool {

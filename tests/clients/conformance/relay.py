@@ -13,8 +13,10 @@ from testkit.proxy import HttpProxy
 UNAVAILABLE = {"status": 503, "code": "home-unavailable", "title": "Outage", "applied": "no", "retry": "any", "retry_after_ms": 200}
 FORBIDDEN = {"status": 403, "code": "topic-not-permitted", "title": "Forbidden"}
 UNAUTHENTICATED = {"status": 401, "code": "unauthenticated", "title": "The token has expired"}
+# A gateway that has no route during a deploy. Unlike the errors of the service, this has no code.
+NO_ROUTE = {"status": 404}
 FAULTS = {
-    *(None, "outage", "extensions_fail", "lookups_fail", "other_key", "cold_tier", "reject_result"),
+    *(None, "outage", "no_route", "extensions_fail", "lookups_fail", "other_key", "cold_tier", "reject_result"),
     *("lose_claims_response", "lose_extend_response", "lose_complete_response", "stall", "unconfirmed_grant", "overtaken_grant"),
 }
 
@@ -48,6 +50,7 @@ class Traffic:
             return UNAVAILABLE
         problems = {
             ("outage", operation): UNAVAILABLE,
+            ("no_route", operation): NO_ROUTE,
             ("extensions_fail", "extend"): UNAVAILABLE,
             ("unconfirmed_grant", "extend"): UNAVAILABLE,
             ("lookups_fail", "lookup"): FORBIDDEN,

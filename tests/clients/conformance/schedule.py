@@ -32,7 +32,7 @@ class Case:
 
     @property
     def is_timed(self):
-        waits = any("lease_ms" in step or step.get("fault") == "outage" for step in self.scenario.get("steps", []))
+        waits = any("lease_ms" in step or step.get("fault") in ("outage", "no_route") for step in self.scenario.get("steps", []))
         return waits or self.has_short_limits
 
     @property

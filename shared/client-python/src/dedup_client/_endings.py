@@ -19,6 +19,7 @@ Ending: TypeAlias = Complete | Release
 def send(settings: Settings, endings: Sequence[Ending], deadline_s: float) -> Steps[list[Problem | None]]:
     """Sends the completions, then the releases. Returns the problem of each, or None if it was recorded."""
     problems: list[Problem | None] = [None] * len(endings)
+    dropped_results: dict[int, str] = {}
     for kind, limit_s in (Complete, deadline_s), (Release, min(deadline_s, RELEASE_S_MAX)):
         # Work that an inbox runs again has no claim to end.
         unsent = {n: ending for n, ending in enumerate(endings) if isinstance(ending, kind) and ending.claim_token}
@@ -30,18 +31,24 @@ def send(settings: Settings, endings: Sequence[Ending], deadline_s: float) -> St
                 if isinstance(answer, Problem):
                     if reduced := _without_rejected_part(ending, answer):
                         unsent[n] = reduced
+                        if isinstance(ending, Complete) and answer.code != "already-completed":
+                            dropped_results[n] = answer.code
                     else:
                         problems[n] = answer
+    # A completion that is still unrecorded keeps its result for the next try.
+    for n, code in dropped_results.items():
+        if problems[n] is None:
+            log.warning("the service rejected a result (%s); duplicates will not get it", code)
     return problems
 
 
 def may_pass(problem: Problem) -> bool:
-    """Whether the same request can succeed later: after an outage, or with a new token."""
-    return problem.may_repeat or problem.status == 401
+    """Whether the same request can succeed later: after an outage, with a new token, or when a gateway finds the service again."""
+    return problem.may_repeat or problem.status == 401 or problem.code == f"http-{problem.status}"
 
 
 def _without_rejected_part(ending: Ending, problem: Problem) -> Ending | None:
-    rejected = problem.advice in (Advice.STOP, Advice.DEAD_LETTER) and problem.status != 401
+    rejected = problem.advice in (Advice.STOP, Advice.DEAD_LETTER) and problem.status not in (401, 404)
     if isinstance(ending, Release):
         return replace(ending, note=None) if rejected and ending.note is not None else None
     if ending.result is None:
@@ -51,6 +58,5 @@ def _without_rejected_part(ending: Ending, problem: Problem) -> Ending | None:
         return replace(ending, result=None)
     # A server that rejects a large body may reset the connection before its 413 arrives.
     if rejected or (problem.status == 0 and len(ending.result.body or b"") > calls.BODY_BYTES_MAX):
-        log.warning("the service rejected a result (%s); duplicates will not get it", problem.code)
         return replace(ending, result=None)
     return None

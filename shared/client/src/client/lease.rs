@@ -209,13 +209,21 @@ struct Completion {
 }
 
 impl Completion {
-    async fn send_while(&mut self, should_retry: impl Fn(&Error) -> bool) -> Result<Settled> {
+    async fn send_while(&self, should_retry: impl Fn(&Error) -> bool) -> Result<Settled> {
         loop {
-            match self.client.complete(&self.claim_token, self.outcome.clone(), self.result.clone()).await {
-                Err(error) if self.result.is_some() && is_rejected(&error) => self.result = None,
+            match self.send().await {
                 Err(error) if should_retry(&error) => tokio::time::sleep(RETRY_PAUSE).await,
                 completed => return completed,
             }
+        }
+    }
+
+    /// A retry sends the result again, because a gateway may have rejected every request for a while.
+    async fn send(&self) -> Result<Settled> {
+        let complete = |result| self.client.complete(&self.claim_token, self.outcome.clone(), result);
+        match complete(self.result.clone()).await {
+            Err(error) if self.result.is_some() && is_rejected(&error) => complete(None).await,
+            completed => completed,
         }
     }
 }
@@ -228,14 +236,17 @@ async fn send_release(client: &Client, token: &str, kind: ReleaseKind, note: Opt
     }
 }
 
-/// Whether a call that failed with this error is worth retrying in the background: after an outage, or a 401 that a new token may fix.
+/// Whether a call that failed with this error is worth retrying in the background: after an outage, a gateway's own error, or a 401 that
+/// a new token may fix.
 pub(super) fn is_temporary(client: &Client, error: &Error) -> bool {
-    client.awaits_new_token(error) || (matches!(error.advice(), Advice::Hold(_)) && error.code() != Some("lease-lost"))
+    client.awaits_new_token(error)
+        || (error.is_from_gateway() && !error.is_unauthenticated())
+        || (matches!(error.advice(), Advice::Hold(_)) && error.code() != Some("lease-lost"))
 }
 
 /// Whether the request's content, such as its result or note, may be what the service rejected.
 fn is_rejected(error: &Error) -> bool {
-    error.advice() == Advice::Stop && !error.is_unauthenticated()
+    error.advice() == Advice::Stop && !error.problem().is_some_and(|problem| matches!(problem.status, 401 | 404))
 }
 
 /// Runs `work` in its own task, so that cancelling the caller does not cancel it.

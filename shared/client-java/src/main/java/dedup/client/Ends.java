@@ -223,7 +223,7 @@ final class Ends {
     }
 
     private static boolean mayBeCausedByPayload(Problem problem, boolean large) {
-        if (problem.endsClaim() || problem.isUnauthenticated()) return false;
+        if (problem.endsClaim() || problem.isUnauthenticated() || problem.status() == 404) return false;
         return large && problem.applied()
                 || problem.advice() == Advice.STOP
                 || problem.code().equals(CLIENT_ERROR);
