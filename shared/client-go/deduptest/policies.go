@@ -11,9 +11,6 @@ var fixedSettings = object{
 	"keep_key": "open", "keys": "any", "token_lifetime_ms": json.Number("1800000"), "mode": "enforce", "consistency": "strong",
 }
 
-// The service derives on_lapse from on_failure, and accepts only that value back.
-var onLapse = map[string]string{"retry": "takeover", "hold": "hold"}
-
 var putQuery = regexp.MustCompile(`^(?:free_unfinished=(\d{1,10}))?$`)
 
 func (t *topic) put(body any, query string, now int64) (object, *problem) {
@@ -66,7 +63,7 @@ func (t *topic) countFreed(next policy, now int64) (doubtful, exhausted int64) {
 }
 
 func parsePolicy(body any) (given object, next policy, p *problem) {
-	optional := []string{"lease_ms", "lease_max_ms", "max_attempts", "on_lapse", "on_failure", "default_region", "pinned_region"}
+	optional := []string{"lease_ms", "lease_max_ms", "max_attempts", "on_failure", "default_region", "pinned_region"}
 	for name := range fixedSettings {
 		optional = append(optional, name)
 	}
@@ -87,10 +84,7 @@ func parsePolicy(body any) (given object, next policy, p *problem) {
 	next.leaseMaxMS = given.number("lease_max_ms", next.leaseMaxMS)
 	next.leaseMS = given.number("lease_ms", min(next.leaseMS, next.leaseMaxMS))
 	next.onFailure = given.textOr("on_failure", next.onFailure)
-	if p = next.checkLease(given); p == nil && given.has("on_lapse") && given.text("on_lapse") != onLapse[next.onFailure] {
-		p = invalid("/on_lapse", `is no longer a setting; remove it, and set on_failure to "hold" to hold both failed and interrupted work`)
-	}
-	return given, next, p
+	return given, next, next.checkLease(given)
 }
 
 func (t *topic) get(name string) object {
@@ -98,7 +92,7 @@ func (t *topic) get(name string) object {
 	body := object{
 		"topic": name, "version": version, "homes": object{place: version},
 		"window_ms": t.windowMS, "lease_ms": t.leaseMS, "lease_max_ms": t.leaseMaxMS,
-		"max_attempts": t.maxAttempts, "on_lapse": onLapse[t.onFailure], "on_failure": t.onFailure,
+		"max_attempts": t.maxAttempts, "on_failure": t.onFailure,
 	}
 	if t.windowMS == forever {
 		body["window_ms"] = "forever"

@@ -298,8 +298,6 @@ def test_unsupported_call_raises(call, named):
         (lambda dedup: dedup.advance(30), TypeError, "timedelta"),
         (lambda dedup: dedup.advance(timedelta(seconds=-1)), ValueError, "forward"),
         (lambda dedup: dedup.topic("orders", on_failure="keep"), DedupError, "retry, hold"),
-        (lambda dedup: dedup.topic("orders", on_lapse="hold"), TypeError, 'set on_failure to "hold"'),
-        (lambda dedup: dedup.topic("orders", on_lapse="takeover"), TypeError, "remove it"),
         (lambda dedup: dedup.resolve("orders", "o", "retry"), DedupError, "record-not-found"),
     ],
 )

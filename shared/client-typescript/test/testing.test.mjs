@@ -159,7 +159,6 @@ test('bad arguments throw at once', () => {
   const dedup = new InMemoryDedup();
   assert.throws(() => dedup.topic('t', { on_failure: 'hold' }), /unknown field on_failure; use .*onFailure/);
   assert.throws(() => dedup.topic('t', { onFailure: 'held' }), { name: 'DedupError', message: /one of retry, hold/ });
-  assert.throws(() => dedup.topic('t', { onLapse: 'hold' }), /remove it, and set onFailure to 'hold'/);
   for (const duration of [-1, NaN, '1s']) assert.throws(() => dedup.advance(duration), /milliseconds/);
   for (const client of [undefined, {}]) assert.throws(() => dedup.attach(client), /takes a Client/);
 });

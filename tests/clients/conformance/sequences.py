@@ -191,10 +191,6 @@ SEQUENCES = {
         claim(), release(), claim(), release(), change(max_attempts=3), change(), change(max_attempts=1),
         change(max_attempts=1, on_failure="hold"), change(max_attempts=1, on_failure="retry"), claim(), change(9, max_attempts=3), claim(),
     ], {"max_attempts": 2}),
-    "on-lapse-is-no-setting": Sequence([
-        put(on_lapse="hold"), put(on_lapse="wait"), put(on_failure="hold", on_lapse="takeover"), put(on_lapse="takeover"), GET,
-        put(on_failure="hold", on_lapse="hold"), GET, put(on_lapse="hold"), put(on_lapse="takeover"), put(), put(on_failure="retry"), GET,
-    ]),
     "batches": Sequence([
         batch(check("a"), check(""), check("a"), check("a", group="g"), check("b", request_id="r"), check("b", request_id="r")),
         batch(check("a"), check("c"), detail="verdict", group="g", window_ms=Ticks(5)), lookup("c", group="g"),

@@ -21,8 +21,6 @@ def invalid_policies(world: World) -> str:
     topic = world.random.choice(world.topics)
     hold = replace(topic.policy, consistency="strong", on_failure="hold").settings()
     cases = [
-        (hold | {"on_failure": "retry", "on_lapse": "hold"}, "/on_lapse"),
-        (hold | {"on_lapse": "takeover"}, "/on_lapse"),
         (hold | {"consistency": "available"}, "/on_failure"),
         (hold | {"consistency": "eventual"}, "/on_failure"),
     ]

@@ -50,11 +50,9 @@ def path_of(topic: Topic, free_unfinished: int | None = None) -> str:
 
 
 def draw_body(world: World, topic: Topic, policy: Policy) -> Json:
-    """May omit the default failure policy, or return the `on_lapse` that a GET has derived."""
-    body, roll = policy.settings(), world.random.random()
-    if roll < 0.2:
-        return body | {"on_lapse": "hold" if policy.holds else "takeover"}
-    if roll < 0.6 and not policy.holds:
+    """May omit the default failure policy."""
+    body = policy.settings()
+    if world.random.random() < 0.4 and not policy.holds:
         omitting = {name: value for name, value in body.items() if name != "on_failure"}
         if not topic.policy.holds:
             return omitting

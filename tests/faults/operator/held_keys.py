@@ -97,7 +97,6 @@ def apply_retry_policy(world: World) -> None:
     retry, advice = apply("retry", 'on_failure = "retry"'), f"--free-unfinished {len(held)}"
     refusals = [
         (apply("omitted"), "hold-omitted"),
-        (apply("obsolete", 'on_lapse = "hold"'), "on_failure"),
         (retry, f"pass {advice}"),
     ]
     for command, text in refusals:

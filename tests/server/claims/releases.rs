@@ -52,9 +52,8 @@ fn holding_failures_also_holds_expired_leases() {
         error_of(&mut create(&["--on-failure", "retry"]), &["different settings"]).await;
         let path = "/v1/topics/held-by-flag";
         let topic = get(&url, path).await.body;
-        assert_eq!((&topic["on_failure"], &topic["on_lapse"]), (&json!("hold"), &json!("hold")));
+        assert_eq!(topic["on_failure"], "hold");
         for (fields, pointer) in [
-            (json!({"on_failure": "hold", "on_lapse": "takeover"}), "/on_lapse"),
             (json!({"on_failure": "hold", "consistency": "eventual"}), "/on_failure"),
             (json!({"on_failure": "takeover"}), "/on_failure"),
         ] {

@@ -230,7 +230,7 @@ fn settings_are_exact_and_an_unreachable_home_makes_no_policy_outdated() {
             .as_object()
             .unwrap()
             .keys()
-            .filter(|name| !["topic", "version", "homes", "generation", "groups", "on_lapse"].contains(&name.as_str()))
+            .filter(|name| !["topic", "version", "homes", "generation", "groups"].contains(&name.as_str()))
         {
             page.has(&format!("<code>{setting}</code>"));
         }

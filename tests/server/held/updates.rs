@@ -66,17 +66,11 @@ fn omitting_the_attempt_limit_does_not_free_exhausted_keys() {
 fn definitions_that_cannot_hold_are_rejected_with_the_fix() {
     run(async {
         let url = url("eu", 0).await;
-        for (settings, pointer) in [
-            (json!({"on_lapse": "hold"}), "/on_lapse"),
-            (json!({"on_failure": "hold", "consistency": "available"}), "/on_failure"),
-            (json!({"on_failure": "hold", "consistency": "eventual"}), "/on_failure"),
-        ] {
-            let rejected =
-                put(&url, "/v1/topics/cannot-hold", with(json!({"window_ms": HOUR_MS}), settings)).await.fails(400, "invalid-field");
-            assert!(rejected.body["pointer"] == pointer && rejected.text("detail").contains("on_failure"), "{rejected:?}");
+        for consistency in ["available", "eventual"] {
+            let settings = json!({"window_ms": HOUR_MS, "on_failure": "hold", "consistency": consistency});
+            let rejected = put(&url, "/v1/topics/cannot-hold", settings).await.fails(400, "invalid-field");
+            assert!(rejected.body["pointer"] == "/on_failure" && rejected.text("detail").contains("on_failure"), "{rejected:?}");
         }
-        let output = topics(&url, &["create", "cannot-hold", "--window", "1h", "--on-lapse", "hold"]).output().await.unwrap();
-        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("--on-failure hold"), "{output:?}");
     });
 }
 

@@ -112,7 +112,7 @@ impl Deployment {
 
 /// Applies the upgrade step for hold topics to their definitions, and to the responses that show them.
 fn convert_hold_topics(value: &mut Value) {
-    if value["on_lapse"] == "hold" {
+    if value.as_object_mut().and_then(|fields| fields.remove("on_lapse")).is_some_and(|policy| policy == "hold") {
         value["on_failure"] = json!("hold");
         value["consistency"] = json!("strong");
     }

@@ -6,8 +6,6 @@ use serde_json::{Map, Value, json};
 
 use crate::filter::parse_window;
 
-const ON_LAPSE_ADVICE: &str = "this option no longer exists; --on-failure hold holds both failed and interrupted work";
-
 /// The fields of a topic, by their names in the API. Null resets a field.
 pub type Settings = Map<String, Value>;
 
@@ -18,8 +16,6 @@ pub struct PolicyArgs {
     /// After a failure or an expired lease, retry the key or hold it until it is verified or resolved; use hold for payments (default: retry)
     #[arg(long, value_name = "POLICY", value_parser = ["retry", "hold"])]
     on_failure: Option<String>,
-    #[arg(long, hide = true, value_parser = |_: &str| Err::<String, _>(ON_LAPSE_ADVICE))]
-    on_lapse: Option<String>,
     /// Attempts per key, or 0 for no limit (default: 0)
     #[arg(long, value_name = "NUMBER")]
     max_attempts: Option<u64>,
@@ -71,7 +67,7 @@ impl PolicyArgs {
 /// Returns the settings of a stored topic, without the fields that only a response has.
 pub fn settings_of(policy: &TopicPolicy) -> Settings {
     let Value::Object(mut settings) = json!(policy) else { return Settings::new() };
-    settings.retain(|name, _| !["homes", "legacy_keys", "on_lapse"].contains(&name.as_str()));
+    settings.retain(|name, _| !["homes", "legacy_keys"].contains(&name.as_str()));
     settings
 }
 

@@ -79,9 +79,6 @@ pub fn parse(text: &str) -> anyhow::Result<Vec<(String, TopicPolicy)>> {
 
 fn policy(name: &str, value: toml::Value) -> anyhow::Result<TopicPolicy> {
     Topic::parse(name).context("invalid topic name")?;
-    if value.get("on_lapse").is_some() {
-        bail!("on_lapse is no longer a setting; remove it, and set on_failure = \"hold\" to hold both failed and interrupted work");
-    }
     let entry: Entry = value.try_into().map_err(|error: toml::de::Error| {
         anyhow!(error.to_string().trim_end().replace("expected u64", "expected a non-negative integer"))
     })?;

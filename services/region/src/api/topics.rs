@@ -130,11 +130,6 @@ fn policies(limits: &Limits, input: &PutTopicRequest) -> Result<Policies, Proble
         pinned_region: input.pinned_region.clone(),
         ..Policies::default()
     };
-    // `on_lapse` is read-only. Accept the value that a response would have, because a client may send back a topic that it has read.
-    if input.on_lapse.as_deref().is_some_and(|given| given != on_lapse(on_failure)) {
-        let detail = "is no longer a setting; remove it, and set on_failure to \"hold\" to hold both failed and interrupted work";
-        return Err(Problem::field("/on_lapse", detail));
-    }
     if on_failure == OnFailure::Hold && policies.consistency != Consistency::Strong {
         let detail = format!(
             "cannot be hold when consistency is {}, because another region would run a held key again",
@@ -143,14 +138,6 @@ fn policies(limits: &Limits, input: &PutTopicRequest) -> Result<Policies, Proble
         return Err(Problem::field("/on_failure", detail));
     }
     Ok(policies)
-}
-
-/// Returns the read-only field `on_lapse`, which says what happens when a lease expires.
-fn on_lapse(on_failure: OnFailure) -> &'static str {
-    match on_failure {
-        OnFailure::Retry => "takeover",
-        OnFailure::Hold => "hold",
-    }
 }
 
 /// Get a topic
@@ -307,7 +294,6 @@ fn topic_response(policy: &TopicPolicy, homes: Vec<(String, i64)>) -> TopicRespo
         keys: policy.policies.keys.as_str(),
         token_lifetime_ms: policy.policies.token_lifetime_ms,
         max_attempts: policy.policies.max_attempts,
-        on_lapse: on_lapse(policy.policies.on_failure),
         on_failure: policy.policies.on_failure.as_str(),
         mode: policy.policies.mode.as_str(),
         consistency: policy.policies.consistency.as_str(),

@@ -34,8 +34,6 @@ pub struct PutTopicRequest {
     pub token_lifetime_ms: Option<u64>,
     /// Maximum number of attempts per key. Default: 0 (unlimited).
     pub max_attempts: Option<u64>,
-    /// Not a setting. It is accepted only with the value that a response has for the same `on_failure`.
-    pub on_lapse: Option<String>,
     /// `enforce` (default) or `observe`. With `observe`, every request gets `first`, and the real verdict is in `would_be`.
     pub mode: Option<String>,
     /// Which region decides. `strong` (default): only the key's home region, so requests fail while it is unreachable. `available`: the
@@ -76,8 +74,6 @@ pub struct TopicResponse {
     pub token_lifetime_ms: i64,
     /// Maximum number of attempts per key. 0 means unlimited.
     pub max_attempts: i32,
-    /// Follows from `on_failure`: `takeover` for `retry`, otherwise `hold`.
-    pub on_lapse: &'static str,
     /// `enforce` or `observe`.
     pub mode: &'static str,
     /// `strong`, `available` or `eventual`.
@@ -91,7 +87,6 @@ pub struct TopicResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pinned_region: Option<String>,
     /// What happens after a release of the kind `failed`, or an expired lease: `retry` or `hold`.
-    #[schema(required = false)]
     pub on_failure: &'static str,
 }
 

@@ -21,7 +21,7 @@ from .testing import InMemoryDedup
 
 _START_TIMEOUT_S = 120
 _STOP_TIMEOUT_S = 30
-_READ_ONLY_FIELDS = ("topic", "version", "homes", "on_lapse")
+_READ_ONLY_FIELDS = ("topic", "version", "homes")
 _DEFAULT_POLICY = {"window_ms": 7 * 86_400_000, "on_failure": "retry"}
 # A test may leave any number of keys in progress, in doubt or exhausted.
 _FORGET_ALL = {"reason": "reset for a test", "free_unfinished": 2**32 - 1}

@@ -71,11 +71,6 @@ export class InMemoryDedup {
 
   /** Declares a topic's policy, before the topic's first use. A topic with the default policy needs no declaration. */
   topic(name: string, policy: TopicPolicy): this {
-    if (Object.hasOwn(policy, 'onLapse')) {
-      throw invalidArgument(
-        "onLapse is no longer a setting; remove it, and set onFailure to 'hold' to hold both failed and interrupted work",
-      );
-    }
     rejectUnknownFields('the policy', policy, POLICY_FIELDS);
     const fields = Object.entries(policy).map(([field, value]): [string, unknown] => [snakeCase(field), value]);
     const body = { ...Object.fromEntries(fields), window_ms: policy.windowMs ?? DAY_MS };

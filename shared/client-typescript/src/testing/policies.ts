@@ -6,11 +6,9 @@ import { DEFAULT_POLICY, type Policy, type Topic } from './topic.js';
 
 // Only the defaults of these settings are supported.
 const FIXED = { keep_key: 'open', keys: 'any', token_lifetime_ms: 1_800_000, mode: 'enforce', consistency: 'strong' };
-// The service derives `on_lapse` from `on_failure`, and accepts only that value back.
-const ON_LAPSE = { retry: 'takeover', hold: 'hold' };
 
 export function putTopic(topic: Topic, body: unknown, query: string, now: number): Body {
-  const given = parse(body, ['window_ms'], [...Object.keys({ ...DEFAULT_POLICY, ...FIXED }), 'on_lapse']);
+  const given = parse(body, ['window_ms'], Object.keys({ ...DEFAULT_POLICY, ...FIXED }));
   const policy = parsePolicy(given);
   const mayFree = parseFreeUnfinished(query);
   const wasHolding = topic.policy.on_failure === 'hold';
@@ -38,8 +36,7 @@ export function putTopic(topic: Topic, body: unknown, query: string, now: number
 
 export function getTopic(topic: Topic, name: string): Body {
   const version = Math.max(topic.version, 1);
-  const on_lapse = ON_LAPSE[topic.policy.on_failure];
-  return { topic: name, version, ...topic.policy, on_lapse, ...FIXED, homes: { memory: version } };
+  return { topic: name, version, ...topic.policy, ...FIXED, homes: { memory: version } };
 }
 
 function parsePolicy(given: Request<'window_ms'>): Policy {
@@ -51,12 +48,6 @@ function parsePolicy(given: Request<'window_ms'>): Policy {
   integer(1000, lease_max_ms)('/lease_ms', lease_ms);
   if (default_region && pinned_region)
     throw invalid('/pinned_region', 'cannot be combined with default_region; set one of them');
-  if (given.on_lapse !== undefined && given.on_lapse !== ON_LAPSE[on_failure]) {
-    throw invalid(
-      '/on_lapse',
-      'is no longer a setting; remove it, and set on_failure to "hold" to hold both failed and interrupted work',
-    );
-  }
   return { window_ms, lease_ms, lease_max_ms, max_attempts, on_failure, default_region, pinned_region };
 }
 

@@ -8,7 +8,7 @@ from .._calls import topic_path
 from ..errors import DedupError, Problem
 from ..results import StoredResult
 from ._engine import Engine
-from ._fields import DAY_MS, ON_LAPSE_REMOVED, UNSUPPORTED, Json
+from ._fields import DAY_MS, UNSUPPORTED, Json
 from ._leftovers import Leftovers
 from ._transport import EngineTransport
 
@@ -39,8 +39,6 @@ class InMemoryDedup:
         It takes `window_ms`, `lease_ms`, `lease_max_ms`, `max_attempts` and `on_failure`. A `default_region` or
         `pinned_region` has no effect.
         """
-        if "on_lapse" in policy:
-            raise TypeError(f"on_lapse {ON_LAPSE_REMOVED}")
         self._call("PUT", topic_path(name), {"window_ms": DAY_MS, **policy})
 
     def advance(self, duration: timedelta) -> None:

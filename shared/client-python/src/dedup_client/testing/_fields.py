@@ -11,7 +11,6 @@ Json = dict[str, Any]
 DAY_MS = 86_400_000
 RESULT_BYTES_MAX = 65_536
 UNSUPPORTED = "unsupported-in-memory"
-ON_LAPSE_REMOVED = 'is no longer a setting; remove it, and set on_failure to "hold" to hold both failed and interrupted work'
 
 # The end of the year 9999.
 _TIME_MS_MAX = 253_402_300_799_999

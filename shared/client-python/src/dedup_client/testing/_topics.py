@@ -4,17 +4,15 @@ import re
 from dataclasses import asdict, replace
 from typing import Any
 
-from ._fields import DAY_MS, ON_LAPSE_REMOVED, Json, Rejection, check_range, invalid, parse, unsupported
+from ._fields import DAY_MS, Json, Rejection, check_range, invalid, parse, unsupported
 from ._state import FOREVER, Policy, Topic, present, window_ms
 
 # Only the defaults of these settings are supported.
 _FIXED = {"keep_key": "open", "keys": "any", "token_lifetime_ms": 1_800_000, "mode": "enforce", "consistency": "strong"}
-# The service derives `on_lapse` from `on_failure`, and accepts only that value back.
-_ON_LAPSE = {"retry": "takeover", "hold": "hold"}
 
 
 def put_topic(topic: Topic, body: object, query: str, now: int) -> Json:
-    given = parse(body, ("window_ms",), (*asdict(topic.policy), *_FIXED, "on_lapse"))
+    given = parse(body, ("window_ms",), (*asdict(topic.policy), *_FIXED))
     old, new, may_free = topic.policy, _parse_policy(given), _parse_free_unfinished(query)
     if old.on_failure == "hold" and "on_failure" not in given:
         detail = 'the topic has on_failure "hold", which this update omits; set on_failure to "hold" or "retry"'
@@ -34,7 +32,7 @@ def put_topic(topic: Topic, body: object, query: str, now: int) -> Json:
 
 def get_topic(topic: Topic, name: str) -> Json:
     version, window = max(topic.version, 1), "forever" if topic.policy.window_ms == FOREVER else topic.policy.window_ms
-    policy = present(**asdict(topic.policy), on_lapse=_ON_LAPSE[topic.policy.on_failure])
+    policy = present(**asdict(topic.policy))
     return {"topic": name, "version": version, **policy, "window_ms": window, **_FIXED, "homes": {"memory": version}}
 
 
@@ -48,8 +46,6 @@ def _parse_policy(given: Json) -> Policy:
     regions = given.get("default_region"), given.get("pinned_region")
     if all(regions):
         raise invalid("/pinned_region", "cannot be combined with default_region; set one of them")
-    if given.get("on_lapse") not in (None, _ON_LAPSE[on_failure]):
-        raise invalid("/on_lapse", ON_LAPSE_REMOVED)
     return Policy(window_ms(given["window_ms"]), lease_ms, lease_max_ms, given.get("max_attempts", 0), on_failure, *regions)
 
 

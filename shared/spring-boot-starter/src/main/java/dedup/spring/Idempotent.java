@@ -66,8 +66,7 @@ public @interface Idempotent {
      * Names this consumer, such as {@code billing}. Each group processes a key once, so methods that share a topic and
      * a group skip each other's messages.
      *
-     * <p>A new group starts without keys, so never rename one. A method that has run without a group must use the
-     * former value of {@code dedup.group}, or else {@code "default"}, to keep its keys.
+     * <p>A new group starts without keys, so never rename one.
      */
     String group();
 

@@ -285,16 +285,6 @@ class StartupTest {
     }
 
     @ParameterizedTest
-    @CsvSource({"t.on-lapse=hold, t", "t.onLapse=takeover, t", "windowless.on_lapse=hold, windowless"})
-    void rejectsOnLapseAndNamesTheFix(String property, String topic) {
-        withoutUrl
-                .withPropertyValues("dedup.topics.t.window=1h", "dedup.topics." + property)
-                .run(context -> assertThat(context)
-                        .getFailure()
-                        .hasMessageContaining("set dedup.topics." + topic + ".on-failure=hold"));
-    }
-
-    @ParameterizedTest
     @ValueSource(strings = {"dedup.topics=a,b", "dedup.topics[0]=a", "dedup.topics.pay=a", "dedup.topics.pay.name=a"})
     void toleratesAnApplicationsOwnPropertiesUnderThePrefix(String property) {
         withoutUrl

@@ -39,10 +39,8 @@ public final class InMemoryDedup {
      * Declares a topic before its first use, and returns this stand-in.
      *
      * @param policy as for {@link DedupClient#putTopic}, except that {@code window_ms} defaults to one day
-     * @throws IllegalArgumentException if the policy has {@code on_lapse}
      */
     public InMemoryDedup topic(String name, Map<String, ?> policy) {
-        if (policy.containsKey("on_lapse")) throw new IllegalArgumentException("on_lapse " + Policy.ON_LAPSE_REMOVED);
         Map<String, Object> complete = new LinkedHashMap<>(policy);
         complete.putIfAbsent("window_ms", Policy.DEFAULT.windowMs());
         client.putTopic(name, complete);

@@ -18,9 +18,6 @@ record Policy(
 
     static final Policy DEFAULT = new Policy(FieldRules.DAY_MS, 30_000, FieldRules.DAY_MS, 0, false, null, null);
 
-    static final String ON_LAPSE_REMOVED = "is no longer a setting; remove it, and set on_failure to \"hold\""
-            + " to hold both failed and interrupted work";
-
     /** Only the defaults of these settings are supported. */
     private static final Map<String, Object> FIXED = Map.of(
             "keep_key", "open",
@@ -48,10 +45,6 @@ record Policy(
         if (given.has("default_region") && given.has("pinned_region")) {
             throw Rejection.invalid("pinned_region", "cannot be combined with default_region; set one of them");
         }
-        if (given.has("on_lapse")
-                && !onLapse(holdsOnFailure).equals(given.fields().get("on_lapse"))) {
-            throw Rejection.invalid("on_lapse", ON_LAPSE_REMOVED);
-        }
         long maxAttempts = given.number("max_attempts", 0);
         return new Policy(
                 given.windowMs(0),
@@ -61,11 +54,6 @@ record Policy(
                 holdsOnFailure,
                 given.text("default_region"),
                 given.text("pinned_region"));
-    }
-
-    /** The service derives {@code on_lapse} from {@code on_failure}, and accepts only that value back. */
-    private static String onLapse(boolean holdsOnFailure) {
-        return holdsOnFailure ? "hold" : "takeover";
     }
 
     /** Returns a copy with the other's {@code on_failure} and {@code max_attempts}. */
@@ -89,7 +77,6 @@ record Policy(
                 .with("lease_ms", leaseMs)
                 .with("lease_max_ms", leaseMaxMs)
                 .with("max_attempts", maxAttempts)
-                .with("on_lapse", onLapse(holdsOnFailure))
                 .with("on_failure", holdsOnFailure ? "hold" : "retry")
                 .with("default_region", defaultRegion)
                 .with("pinned_region", pinnedRegion);

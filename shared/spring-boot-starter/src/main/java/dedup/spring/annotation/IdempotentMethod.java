@@ -77,8 +77,7 @@ public final class IdempotentMethod {
             throw new UnsafeSetupException(
                     name,
                     "has an empty group, so it could skip the messages of another consumer",
-                    "Set a group that names this consumer, such as \"billing\". A method that has run without one must"
-                            + " use the former value of dedup.group, or else \"default\", to keep its keys.");
+                    "Set a group that names this consumer, such as \"billing\".");
         }
         String region = resolve(beans, annotation.region(), defaults.region());
         String leaseText = resolve(beans, annotation.lease(), null);

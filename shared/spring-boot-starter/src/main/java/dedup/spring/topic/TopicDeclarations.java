@@ -25,8 +25,6 @@ final class TopicDeclarations {
             List.of("window", "lease", "lease-max", "keep-results", "token-lifetime");
     private static final List<String> OTHERS = List.of(
             "max-attempts", "on-failure", "keep-key", "keys", "mode", "consistency", "default-region", "pinned-region");
-    private static final String ON_LAPSE_REMOVED = "Invalid %1$s.%2$s: on-lapse is no longer a setting; remove it,"
-            + " and set %1$s.%3$s.on-failure=hold to hold both failed and interrupted work";
 
     private TopicDeclarations() {}
 
@@ -37,10 +35,6 @@ final class TopicDeclarations {
         properties.forEach((name, value) -> {
             int dot = name.lastIndexOf('.');
             String topic = dot < 0 ? name : name.substring(0, dot);
-            // Checked first, because a warning would leave the application believing that its keys are held.
-            if (dot >= 0 && isSpellingOf("on-lapse", name.substring(dot + 1))) {
-                throw new IllegalStateException(ON_LAPSE_REMOVED.formatted(PREFIX, name, topic));
-            }
             if (!properties.containsKey(topic + ".window")) {
                 if (isSpellingOf("on-failure", name.substring(dot + 1))) {
                     throw new UnsafeSetupException(

@@ -128,13 +128,6 @@ class InMemoryDedupIT {
     }
 
     @Test
-    void onLapseIsAnErrorThatNamesTheFix() {
-        assertThatIllegalArgumentException()
-                .isThrownBy(() -> dedup.topic("payouts", Map.of("on_lapse", "takeover")))
-                .withMessageContaining("remove it, and set on_failure");
-    }
-
-    @Test
     void racingThreadsRunEachKeyOnce() throws InterruptedException {
         AtomicInteger runs = new AtomicInteger();
         List<Callable<Processed<Integer>>> calls = IntStream.range(0, 800)
