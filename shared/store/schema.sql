@@ -595,14 +595,6 @@ CREATE SEQUENCE dedup.id_counter
 CREATE TABLE dedup.id_flushes (
     id bigint NOT NULL
 );
-CREATE UNLOGGED TABLE dedup.import_rows (
-    digest uuid NOT NULL,
-    expires_ms bigint NOT NULL,
-    first_seen_ms bigint NOT NULL,
-    import integer NOT NULL,
-    topic_id integer NOT NULL,
-    flags smallint NOT NULL
-);
 
 CREATE TABLE dedup.import_sources (
     number integer NOT NULL,
@@ -675,12 +667,10 @@ CREATE TABLE dedup.layout_wait (
     who text[] NOT NULL,
     CONSTRAINT layout_wait_one_check CHECK (one)
 );
-CREATE SEQUENCE dedup.look_up_until
-    START WITH 1
-    INCREMENT BY 1
-    NO MINVALUE
-    NO MAXVALUE
-    CACHE 1;
+
+CREATE TABLE dedup.legacy_topics (
+    name text NOT NULL
+);
 
 CREATE TABLE dedup.move_changes (
     id bigint NOT NULL,
@@ -883,6 +873,8 @@ ALTER TABLE ONLY dedup.layout_summary
     ADD CONSTRAINT layout_summary_pkey PRIMARY KEY (one);
 ALTER TABLE ONLY dedup.layout_wait
     ADD CONSTRAINT layout_wait_pkey PRIMARY KEY (one);
+ALTER TABLE ONLY dedup.legacy_topics
+    ADD CONSTRAINT legacy_topics_pkey PRIMARY KEY (name);
 ALTER TABLE ONLY dedup.move_changes
     ADD CONSTRAINT move_changes_pkey PRIMARY KEY (id);
 ALTER TABLE ONLY dedup.moved_open

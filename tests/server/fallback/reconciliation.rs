@@ -289,7 +289,7 @@ fn a_forget_does_not_overtake_a_delivery_that_has_not_committed() {
             'digest', md5('k'), 'fence', dedup.fence_base(), 'request_hash', 7, 'fingerprint', 0, 'meta', dedup.check_meta(),
             'first_seen_ms', dedup.now_ms(), 'ends_ms', dedup.now_ms(), 'expires_ms', dedup.now_ms() + 3600000,
             'topic', $1::text, 'grp', 'default')::text])::text FROM dedup.home";
-        let forget = "SELECT removed FROM dedup.home, dedup.forget_v1(home_id, secret_id, md5('k')::uuid, 'test', $1, 'default', 'race')";
+        let forget = "SELECT removed FROM dedup.home, dedup.forget_v1(home_id, secret_id, md5('k')::uuid, 'test', $1, 'default', 'race', NULL, true)";
         delivery.batch_execute("BEGIN").await.unwrap();
         delivery.query_one(deliver, &[&fixture.topic]).await.unwrap();
         let error = operator.query_one(forget, &[&fixture.topic]).await.expect_err("the forget reported success, but the key will survive");

@@ -195,7 +195,7 @@ fn a_home_before_the_previous_release_is_migrated_only_when_its_programs_have_st
             row.map(|row| row.get(0)).ok_or_else(|| "no report".to_owned())
         })
         .await;
-        owner.batch_execute("UPDATE dedup.home SET schema = 59, functions = 'older'").await.unwrap();
+        owner.batch_execute("UPDATE dedup.home SET schema = 63, functions = 'older'").await.unwrap();
         assert!(printed(&migrate(region, testbed.secret_hex(), &["--dry-run"]).await).contains("must stop first"));
 
         let migration_error = async || {
@@ -224,8 +224,8 @@ fn a_program_before_the_previous_release_is_rejected() {
             let (session, call) = (postgres.connect(&format!("dedup_{user}")).await, format!("SELECT dedup.{function}()"));
             let error = session.batch_execute(&call).await.unwrap_err();
             assert!(error.as_db_error().unwrap().message().contains("upgrade this program"), "{call}: {error:?}");
-            // As release 0.4.0 does.
-            session.batch_execute(&format!("SET tcp_keepalives_count = 3; {call}")).await.unwrap();
+            // As release 0.5.0 does.
+            session.batch_execute(&format!("SET dedup.client_version = 3; {call}")).await.unwrap();
         }
     });
 }

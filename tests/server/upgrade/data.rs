@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
 use super::{Release, describe_schema};
-use crate::support::api::{call, check, put};
+use crate::support::api::{call, check, post, put};
 use crate::support::harness::{dedup_command, error_of, options, run, shared, stdout_of};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -90,6 +90,30 @@ impl Deployment {
         instance
     }
 
+    /// `dedup recover` must recognise the server in every release's schema.
+    async fn assert_a_server_listed_twice_is_one_primary(&self, release: &Release) {
+        let (path, port) = (self.testbed.dir().join("dedup.toml"), self.eu().port());
+        let config = std::fs::read_to_string(&path).unwrap();
+        let twice = config.replace(&format!("127.0.0.1 port={port}"), &format!("localhost,127.0.0.1 port={port},{port}"));
+        std::fs::write(&path, twice).unwrap();
+        let plan = stdout_of(&mut self.dedup(&["recover", "--home", "eu", "--owner", "dedup_owner", "--dry-run"])).await;
+        assert!(plan.contains("another address of the same server"), "{release:?}: {plan}");
+        std::fs::write(path, config).unwrap();
+    }
+
+    /// Middlewares look for keys of earlier formats only in legacy topics.
+    async fn assert_only_its_topics_are_legacy(&self) {
+        let is_legacy = async |topic: &str| {
+            post(&self.url, &format!("/v1/topics/{topic}/records/lookup"), json!({"key": "eu:any"})).await.body["legacy_topic"].clone()
+        };
+        for topic in self.expected["topics"].as_object().unwrap().keys() {
+            assert_eq!(is_legacy(topic).await, true, "{topic}");
+        }
+        let created = put(&self.url, "/v1/topics/created-later", json!({"window_ms": 60_000})).await;
+        assert_eq!(created.body["homes"]["eu"], "applied", "{created:?}");
+        assert_eq!(is_legacy("created-later").await, false);
+    }
+
     async fn replay(&self, steps: &str) {
         let caller = self.eu().connect("dedup_caller").await;
         let (steps, mut failures) = (self.expected[steps].as_array().unwrap(), Vec::new());
@@ -137,10 +161,12 @@ fn databases_migrate_to_the_schema_of_a_new_home_with_their_verdicts() {
     run(async {
         for release in Release::all() {
             let deployment = Deployment::restored(&release).await;
+            deployment.assert_a_server_listed_twice_is_one_primary(&release).await;
             let _instance = deployment.migrate_and_serve().await;
             let (migrated, fresh) = (describe_schema(deployment.eu()).await, describe_schema(&shared().await.region("us").postgres).await);
             assert_eq!(migrated.symmetric_difference(&fresh).collect::<Vec<_>>(), [""; 0], "{release:?}");
             deployment.replay("after_migration").await;
+            deployment.assert_only_its_topics_are_legacy().await;
             stdout_of(&mut deployment.dedup(&["export"])).await;
         }
     });
@@ -167,21 +193,6 @@ fn the_migration_names_converted_topics_and_keeps_a_function_with_a_familiar_nam
 }
 
 #[test]
-fn a_server_that_is_listed_twice_counts_as_one_primary() {
-    run(async {
-        for release in Release::all() {
-            let deployment = Deployment::restored(&release).await;
-            let (path, port) = (deployment.testbed.dir().join("dedup.toml"), deployment.eu().port());
-            let config = std::fs::read_to_string(&path).unwrap();
-            let twice = config.replace(&format!("127.0.0.1 port={port}"), &format!("localhost,127.0.0.1 port={port},{port}"));
-            std::fs::write(path, twice).unwrap();
-            let plan = stdout_of(&mut deployment.dedup(&["recover", "--home", "eu", "--owner", "dedup_owner", "--dry-run"])).await;
-            assert!(plan.contains("another address of the same server"), "{release:?}: {plan}");
-        }
-    });
-}
-
-#[test]
 fn exports_import_with_their_verdicts() {
     run(async {
         for release in Release::all() {
@@ -194,6 +205,7 @@ fn exports_import_with_their_verdicts() {
             }
             stdout_of(deployment.dedup(&["import"]).arg(release.0.join("export.bin"))).await;
             deployment.replay("after_import").await;
+            deployment.assert_only_its_topics_are_legacy().await;
         }
     });
 }

@@ -21,7 +21,7 @@ impl Release {
     fn all() -> Vec<Self> {
         let entries = std::fs::read_dir(root().join("tests/upgrade/releases")).unwrap();
         let releases: Vec<Self> = entries.map(|entry| Self(entry.unwrap().path())).collect();
-        assert!(releases.len() >= 6);
+        assert!(releases.len() >= 7);
         releases
     }
 

@@ -67,6 +67,7 @@ pub async fn lookup(request: HttpRequest, path: Path<String>, payload: Payload, 
         served_by: service.instance.clone(),
         caches: caches.collect(),
         home: HomeState { state, at: time_text(home.home_ms), decided_in: home.decided_in.map(|id| service.home_name(id)), record },
+        legacy_topic: home.is_legacy_topic,
     }))
 }
 

@@ -54,6 +54,8 @@ pub struct LookupResponse {
     pub caches: Vec<CacheState>,
     /// State of the key in its home region, which is authoritative.
     pub home: HomeState,
+    /// Whether the topic can hold HTTP keys in the formats of releases up to 0.4.0. If not, a middleware need not look for them.
+    pub legacy_topic: bool,
 }
 
 /// The state of a key in one cache.

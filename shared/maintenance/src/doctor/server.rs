@@ -5,7 +5,7 @@ use tokio_postgres::Client;
 
 use super::{Finding, HomeProbe};
 
-/// The tested major versions (the test suite `matrix`).
+/// The tested major versions (`tests/server/matrix.sh`).
 const TESTED_MAJORS: std::ops::RangeInclusive<i32> = 15..=18;
 
 /// The server's version and settings, and the privileges of the connected user.

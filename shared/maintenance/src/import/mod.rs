@@ -116,6 +116,8 @@ impl Import<'_> {
             parser.key_hasher.renew(started.topics)?;
             key_source.restore = Some(started.restore);
         }
+        let names: Vec<&String> = header.generations.keys().collect();
+        self.home.client().execute("SELECT dedup.add_legacy_topics_v1($1) /* dedup: import */", &[&names]).await?;
         let topics = header.generations.keys().filter_map(|topic| parser.key_hasher.topic(topic).ok());
         let dependencies = Dependencies::of_export(topics, parser.key_hasher.table());
         // In a full export, `--into cold` archives more lines than the default does, so neither may resume the other's import.

@@ -66,10 +66,10 @@ CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
     ('unfinished_claims', 'local',    NULL, 'rebuilt from the imported claims'),
     ('unfinished_backfill', 'local',  NULL, 'progress of dedup migrate'),
     ('topic_groups',    'local',      NULL, 'noted again as the groups are used'),
+    ('legacy_topics',   'local',      NULL, 'an import lists all of its topics'),
     ('id_flushes',      'local',      NULL, 'always empty'),
     ('move_changes',    'local',      NULL, 'progress of dedup reshard'),
     ('imports',         'local',      NULL, 'progress of imports into this database'),
-    ('import_rows',     'local',      NULL, 'empty; the janitor of release 0.4.0 still names it'),
     ('import_sources',  'local',      NULL, 'history of imports into this database'),
     ('imported',        'local',      NULL, 'history of imports into this database') $$;
 

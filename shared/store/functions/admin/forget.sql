@@ -95,9 +95,8 @@ CREATE OR REPLACE FUNCTION dedup.audit_forget(p_topic text, p_group text, p_dige
 
 -- Forgets a key in its own home. The status is ok, wrong-home or a forget_obstacle.
 CREATE OR REPLACE FUNCTION dedup.forget_v1(p_home uuid, p_secret bytea, p_digest uuid, p_actor text,
-    p_topic text, p_group text, p_reason text, p_fence bigint DEFAULT NULL,
-    p_force boolean DEFAULT true, OUT status text, OUT removed boolean, OUT pos bigint,
-    OUT home_ms bigint)
+    p_topic text, p_group text, p_reason text, p_fence bigint, p_force boolean,
+    OUT status text, OUT removed boolean, OUT pos bigint, OUT home_ms bigint)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
   SET lock_timeout = '1s' AS $$
 DECLARE

@@ -63,6 +63,7 @@ BEGIN
      AND (t.version, t.stamp) < (incoming.version, incoming.stamp)
      AND t.closing IS NULL;
   PERFORM dedup.restore_topic(NULL, topic_json) FROM jsonb_array_elements(v_topics) topic_json;
+  PERFORM dedup.add_legacy_topics_v1(ARRAY(SELECT jsonb_array_elements(v_topics) ->> 'name'));
   -- Floors that were raised here lie above every fence of the source, and would void its newer
   -- claims.
   DELETE FROM dedup.floors;

@@ -158,8 +158,8 @@ END $$;
 -- Releases an open claim, even if its lease is active, unless it is in doubt and p_keeps_held is
 -- set. The outcome is as in operator_finish_claim.
 CREATE OR REPLACE FUNCTION dedup.force_release_v1(p_home uuid, p_secret bytea, p_digest uuid,
-    p_actor text, p_topic text, p_group text, p_reason text, p_fence bigint DEFAULT NULL,
-    p_keeps_held boolean DEFAULT false, OUT status text, OUT outcome text, OUT state text,
+    p_actor text, p_topic text, p_group text, p_reason text, p_fence bigint,
+    p_keeps_held boolean, OUT status text, OUT outcome text, OUT state text,
     OUT attempt int, OUT fence bigint, OUT owner text, OUT home_ms bigint)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
   SET lock_timeout = '1s' AS $$
@@ -179,8 +179,8 @@ END $$;
 -- operator_finish_claim.
 CREATE OR REPLACE FUNCTION dedup.resolve_v1(p_home uuid, p_secret bytea, p_digest uuid, p_as text,
     p_hash uuid, p_status int, p_omitted boolean, p_media text, p_headers text, p_body bytea,
-    p_actor text, p_topic text, p_group text, p_reason text, p_fence bigint DEFAULT NULL,
-    p_keeps_running boolean DEFAULT false, OUT status text, OUT outcome text, OUT state text,
+    p_actor text, p_topic text, p_group text, p_reason text, p_fence bigint,
+    p_keeps_running boolean, OUT status text, OUT outcome text, OUT state text,
     OUT attempt int, OUT fence bigint, OUT owner text, OUT home_ms bigint)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
   SET lock_timeout = '1s' AS $$

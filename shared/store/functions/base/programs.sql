@@ -6,20 +6,12 @@
 CREATE OR REPLACE FUNCTION dedup.stated_client_version() RETURNS int LANGUAGE sql STABLE AS $$
   SELECT nullif(current_setting('dedup.client_version', true), '')::int $$;
 
--- Raises an error if the session's program is older than min_client, the oldest version that the
--- home serves. It runs when a program connects, in each heartbeat of an instance, and in each round
--- of a janitor.
+-- Raises an error if the session's program states no version, or one below min_client, the oldest
+-- that the home serves. It runs when a program connects, in each heartbeat of an instance, and in
+-- each round of a janitor.
 CREATE OR REPLACE FUNCTION dedup.require_supported_program() RETURNS boolean LANGUAGE plpgsql STABLE AS $$
-DECLARE
-  v_version int := dedup.stated_client_version();
 BEGIN
-  -- Releases up to 0.4.0 state no version. Of these, only 0.4.0 (client version 2) sets its
-  -- sessions' keepalives.
-  IF v_version IS NULL THEN
-    SELECT CASE WHEN s.source IN ('client', 'session') THEN 2 ELSE 1 END INTO v_version
-      FROM pg_settings s WHERE s.name = 'tcp_keepalives_count';
-  END IF;
-  IF v_version < (SELECT h.min_client FROM dedup.home h) THEN
+  IF coalesce(dedup.stated_client_version(), 0) < (SELECT h.min_client FROM dedup.home h) THEN
     RAISE SQLSTATE 'DD002' USING MESSAGE =
       'this database was migrated by a newer version of dedup, and no longer serves this one; upgrade this program';
   END IF;

@@ -42,9 +42,9 @@ BEGIN
   END IF;
 END $$;
 
--- CREATE OR REPLACE cannot rename or add a parameter. These functions of earlier releases (those
--- with a one-letter parameter, and two that have gained parameters) are renamed to make room for
--- their successors. They are dropped once running calls have ended (inventory.sql).
+-- CREATE OR REPLACE cannot rename or add a parameter, or remove its default. The functions of
+-- earlier releases that need such a change are renamed to make room for their successors. They are
+-- dropped once running calls have ended (inventory.sql).
 DO $$
 DECLARE
   v_function record;
@@ -56,7 +56,9 @@ BEGIN
        -- Applications call next_ids, so its parameter keeps its one-letter name.
        AND (EXISTS (SELECT FROM unnest(p.proargnames) parameter WHERE length(parameter) = 1)
               AND p.proname <> 'next_ids'
-            OR (p.proname, p.pronargs) IN (('open_claims_v2', 9), ('conflicts_v1', 8)))
+            OR (p.proname, p.pronargs) IN (('open_claims_v2', 9), ('conflicts_v1', 8))
+            OR p.proname IN ('forget_v1', 'journal_forget_v1', 'resolve_v1', 'force_release_v1')
+              AND p.pronargdefaults > 0)
   LOOP
     EXECUTE format('ALTER FUNCTION %s RENAME TO %I', v_function.signature, v_function.proname || '_replaced');
   END LOOP;

@@ -31,8 +31,8 @@ END $$;
 -- delivery, wrong-home, or a result of forget_obstacle (admin/forget.sql), which also explains
 -- p_fence and p_force.
 CREATE OR REPLACE FUNCTION dedup.journal_forget_v1(p_home uuid, p_secret bytea, p_digest uuid,
-    p_actor text, p_topic text, p_group text, p_reason text, p_fence bigint DEFAULT NULL,
-    p_force boolean DEFAULT true) RETURNS text
+    p_actor text, p_topic text, p_group text, p_reason text, p_fence bigint, p_force boolean)
+  RETURNS text
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
   SET lock_timeout = '1s' AS $$
 DECLARE

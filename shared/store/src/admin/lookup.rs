@@ -17,7 +17,8 @@ use crate::tiers::Validity;
 use crate::topics::retry::home_topic;
 
 const LOOKUP: &str = "SELECT *, r_omitted AS omitted, r_status AS result_status, r_media AS media_type, r_headers AS headers,
-                             r_body AS body, r_keep AS keep_until_ms, dedup.confirmed_v1() AS confirmed
+                             r_body AS body, r_keep AS keep_until_ms, dedup.confirmed_v1() AS confirmed,
+                             dedup.is_legacy_topic_v1($4) AS is_legacy_topic
                         FROM dedup.lookup_v1($1, $2, $3) /* dedup: lookup */";
 
 /// The result of looking up a key in a home.
@@ -35,6 +36,8 @@ pub struct HomeLookup {
     pub home_ms: i64,
     /// The fallback home (one that decides in place of the key's own) that has the record, if any.
     pub decided_in: Option<HomeId>,
+    /// Whether the topic can hold HTTP keys in the formats of releases up to 0.4.0.
+    pub is_legacy_topic: bool,
 }
 
 /// The result of looking up a key in one cache.
@@ -83,7 +86,7 @@ impl Admin {
         if let Some(hot) = &self.tiers.hot {
             caches.push(report(Tier::Hot, hot.peek(digest).await));
         }
-        Ok(KeyLookup { caches, home: home.read(deadline, LOOKUP, digest, read_lookup).await, is_eventual })
+        Ok(KeyLookup { caches, home: home.read(deadline, LOOKUP, &[&digest.0, &topic.as_str()], read_lookup).await, is_eventual })
     }
 
     /// Returns the key's record in the home that decides in place of the key's own, unless it is only a copy that `dedup reshard` left.
@@ -96,17 +99,18 @@ impl Admin {
         deadline: Instant,
     ) -> Option<HomeLookup> {
         let digest = home_topic(&self.tiers.homes, home, topic).await.ok()?.scope(&self.tiers.secret, group).digest(key);
-        let lookup = home.read(deadline, LOOKUP, digest, read_lookup).await.ok()?;
+        let lookup = home.read(deadline, LOOKUP, &[&digest.0, &topic.as_str()], read_lookup).await.ok()?;
         lookup.record.as_ref()?;
         let sql = "SELECT dedup.leftover_copies_v1($1, ARRAY[$2::uuid]) = '{}' /* dedup: lookup */";
         let is_grant: bool = home.direct(deadline, async |client, _| scalar(client, sql, &[&key_home.name, &digest.0]).await).await.ok()?;
-        is_grant.then_some(HomeLookup { decided_in: Some(home.id), ..lookup })
+        // Only the key's own home knows whether it has keys of older formats.
+        is_grant.then_some(HomeLookup { decided_in: Some(home.id), is_legacy_topic: true, ..lookup })
     }
 }
 
 fn read_lookup(row: &Row) -> Decoded<HomeLookup> {
-    let mut lookup =
-        HomeLookup { record: None, segment: None, owner: None, note: None, home_ms: row.try_get("home_ms")?, decided_in: None };
+    let (home_ms, is_legacy_topic) = (row.try_get("home_ms")?, row.try_get("is_legacy_topic")?);
+    let mut lookup = HomeLookup { record: None, segment: None, owner: None, note: None, home_ms, decided_in: None, is_legacy_topic };
     if row.try_get::<_, Option<Uuid>>("digest")?.is_some() {
         lookup.record = read_record(row, read_result(row)?)?;
         lookup.segment = Some((row.try_get("segment_id")?, row.try_get("segment_state")?));

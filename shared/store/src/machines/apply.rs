@@ -161,7 +161,7 @@ impl Machines {
         let home = self.tiers.homes.get(entity.home());
         let policy = home_topic(&self.tiers.homes, home, machine).await?;
         let digest = policy.scope(&self.tiers.secret, &Group::default()).digest(entity);
-        home.read(deadline, ENTITY, digest, read_entity).await
+        home.read(deadline, ENTITY, &[&digest.0], read_entity).await
     }
 }
 

@@ -12,7 +12,7 @@ use super::shards::{SHARDS_SINCE, ShardState, call_shards};
 use super::target::PgTarget;
 
 /// This release, in the numbering of the homes' `min_client`. It rises by one with each release.
-pub const CLIENT_VERSION: i32 = 3;
+pub const CLIENT_VERSION: i32 = 4;
 
 /// A home's identity and settings, which a program reads when it connects.
 #[derive(Debug, Clone)]

@@ -19,11 +19,13 @@ use super::target::PgTarget;
 
 /// The part of the upgrade from release 0.1.0-alpha that needs the current schema.
 const FIRST_RELEASE_DATA: &str = include_str!("../../upgrades/21d8ba1_data.sql");
+/// The grants that an owner-only home has skipped.
+const TABLE_GRANTS: &str = include_str!("../../upgrades/separate_roles.sql");
 
 /// The oldest program that can use a home at [`SCHEMA_VERSION`]: the previous release.
 const MIN_CLIENT: i32 = CLIENT_VERSION - 1;
 /// The previous release's schema version. The programs that serve an older home must stop before it is migrated.
-const PREVIOUS_SCHEMA: i32 = 63;
+const PREVIOUS_SCHEMA: i32 = 69;
 /// The last schema version whose baseline (the first migration) revoked the owner's default privileges in the whole database.
 const LAST_TO_REVOKE_DEFAULTS: i32 = 44;
 
@@ -354,7 +356,7 @@ pub async fn separate_roles(target: &PgTarget) -> Result<(), MigrateError> {
     transact(&mut client, async |tx| {
         tx.batch_execute(&format!("SELECT pg_advisory_xact_lock({})", AdvisoryLock::SegmentCreation)).await?;
         functions::apply(tx, Access::SeparateRoles).await?;
-        tx.batch_execute(&tables::grants()).await?;
+        tx.batch_execute(TABLE_GRANTS).await?;
         tx.batch_execute("SELECT dedup.give_segments_to_janitor()").await
     })
     .await

@@ -55,11 +55,6 @@ impl Access {
     }
 }
 
-/// Returns the statements of an SQL file that grant privileges inside the schema.
-pub(super) fn grants(sql: &str) -> String {
-    select(sql, &[Kind::Grant])
-}
-
 /// Relies on the formatting of our own files: a top-level statement begins in the first column and ends with a semicolon at the end of a
 /// line, and function bodies are quoted with `$$`.
 fn select(sql: &str, wanted: &[Kind]) -> String {
@@ -104,7 +99,7 @@ mod tests {
         let grant = "GRANT EXECUTE ON FUNCTION f()\n  TO dedup_app;   -- why\n";
         let sql = format!("-- Notes;\n--\n{function}\n{grant}GRANT dedup_janitor TO CURRENT_USER;\n");
         assert_eq!(Access::OwnerOnly.statements(&sql), function);
-        assert_eq!(grants(&sql), grant);
+        assert_eq!(select(&sql, &[Kind::Grant]), grant);
     }
 
     /// Upgrades apply later migrations unfiltered, so their grants belong in `functions/`.
@@ -112,7 +107,7 @@ mod tests {
     fn only_the_baseline_migration_needs_roles() {
         for migration in tables::migrations().iter().skip(1) {
             let sql = migration.sql().expect("embedded migrations have their text");
-            assert_eq!(grants(sql) + &select(sql, &[Kind::OutsideSchema]), "", "{migration}");
+            assert_eq!(select(sql, &[Kind::Grant, Kind::OutsideSchema]), "", "{migration}");
         }
     }
 }

@@ -45,6 +45,7 @@ const FILES: &[(&str, &str)] = migration_files![
     "V31__unused_objects",
     "V32__skipped_keys",
     "V33__standby_history",
+    "V34__legacy_topics",
 ];
 
 /// Converts the schema of release 0.1.0-alpha into the baseline migration's.
@@ -82,11 +83,6 @@ pub(super) async fn create(tx: &Transaction<'_>, access: Access) -> Result<(), t
 pub(super) async fn upgrade_first_release(tx: &Transaction<'_>) -> Result<(), tokio_postgres::Error> {
     tx.batch_execute(FIRST_RELEASE_TABLES).await?;
     continue_from_baseline(tx).await
-}
-
-/// Returns the grants that [`create`] skips for an owner-only home.
-pub(super) fn grants() -> String {
-    roles::grants(sql(&migrations()[0]))
 }
 
 async fn continue_from_baseline(tx: &Transaction<'_>) -> Result<(), tokio_postgres::Error> {
