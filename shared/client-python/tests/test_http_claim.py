@@ -89,6 +89,16 @@ def test_a_record_under_the_unescaped_key_replays_only_to_its_owner(client, send
     assert isinstance(send(anonymous(key, cookie="b")), Mismatch)
 
 
+def test_a_new_topic_is_looked_up_once_and_has_no_unescaped_records(demo, client, connect):
+    topic, keys = f"new-{new_request_id()}", [f"{new_request_id()}/k" for _ in range(3)]
+    client.put_topic(topic, {"window_ms": 600_000})
+    client.claim(topic, f"eu:{keys[0]}")
+    with Faulty(pass_on, upstream=demo.eu) as service:
+        relayed = connect(service.url)
+        assert all(relayed.claim(topic, anonymous(key)).claim_token for key in keys)
+    assert [request.path.rpartition("/")[2] for request in service.seen] == ["lookup", "claims", "claims", "claims"]
+
+
 def test_a_failed_lookup_affects_only_its_own_item(demo, connect):
     with Faulty(reply(503, {"retry_after_ms": 60_000}), pass_on, upstream=demo.eu) as service:
         failed, grant, repeat = connect(service.url).claim_batch("payments", [anonymous(f"{new_request_id()}/k"), *[demo.key()] * 2])

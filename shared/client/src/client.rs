@@ -60,6 +60,8 @@ pub struct Client {
     /// Limits the concurrent calls that undo claims. See `unstarted.rs`.
     undo_calls: Arc<Semaphore>,
     stores_error_text: bool,
+    #[cfg(feature = "idempotency")]
+    pub(crate) current_topics: crate::idempotency::CurrentTopics,
 }
 
 impl Client {
@@ -92,6 +94,8 @@ impl Client {
             backlog: Backlog::default(),
             undo_calls: Arc::new(Semaphore::new(unstarted::UNDO_CALLS_MAX)),
             stores_error_text: false,
+            #[cfg(feature = "idempotency")]
+            current_topics: Default::default(),
         }
     }
 

@@ -28,6 +28,7 @@ mod source;
 mod stored_headers;
 
 pub use api::{Api, Begun};
+pub(crate) use earlier::CurrentTopics;
 pub use fingerprint::Fingerprint;
 pub use head::RequestHead;
 pub use key::{KeyScope, caller};

@@ -158,6 +158,9 @@ class Relay(HttpProxy):
         edited = replace(request, headers={"content-type": "application/json"}, body=request.body and json.dumps(body).encode())
         received = self.forward(edited)
         status, response = received.status, received.json
+        # The topics stand for migrated ones, which can hold the keys of earlier releases.
+        if operation == "lookup" and status == 200 and not request.path.startswith("/v1/topics/new/"):
+            response["legacy_topic"] = True
         if operation == "claims" and status == 200:
             for item, lease_ms, result in zip(items, leases_ms, response.get("results", [response]), strict=True):
                 if "claim_token" in result:

@@ -24,7 +24,7 @@ REAL_TICKS_MS = 2000, 4000, 8000, 16_000, 32_000
 # Spreads the calls of overlapping sequences over a tick.
 STARTING = threading.Lock()
 # These describe the deployment, or are prose.
-IGNORED = {"tier", "home_region", "served_by", "caches", "segment", "homes", "pinned_region", "changes"}
+IGNORED = {"tier", "home_region", "served_by", "caches", "segment", "homes", "pinned_region", "changes", "legacy_topic"}
 PROBLEM_FIELDS = {"status", "code", "pointer", "state", "attempt", "fence", "outcome", "retry_without", "unfinished"}
 OPAQUE = {"claim_token", "key_id", "fence", "generation", "request_id"}
 TICK = "tick"

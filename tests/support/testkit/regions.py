@@ -29,6 +29,8 @@ def start_regions(stack: ExitStack) -> dict[str, str]:
         instances[region] = stack.enter_context(deployment.serve(region, settings))
     for name, window_ms in WINDOWS_MS.items():
         create_topic(instances["eu"], name, window_ms)
+    # As if it had been migrated, so that tests can store keys in the formats of earlier releases.
+    deployment.sql("INSERT INTO dedup.legacy_topics VALUES ('payments')")
     urls = {region: f"http://127.0.0.1:{each.port}" for region, each in instances.items()}
     dsn = f"host=127.0.0.1 port={deployment.port} user=dedup_caller password=unused dbname=eu"
     return {"TEST_REGIONS": json.dumps(urls | {"dsn": dsn})}

@@ -84,6 +84,8 @@ class Settings:
         self.outage = Outage()
         self._has_own_deadline = deadline_ms is not None
         self._policies: dict[str, tuple[Mapping[str, Any], float]] = {}
+        # The topics that hold no keys of earlier formats, with the time until which the client relies on that.
+        self.current_topics: dict[str, float] = {}
         self._shunned_until = [0.0] * len(urls)
 
     @property

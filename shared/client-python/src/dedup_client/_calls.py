@@ -23,6 +23,8 @@ BATCH_ITEMS_MAX = 1000
 BODY_BYTES_MAX = 1024 * 1024 - 16
 POLICY_WAIT_S = 2.0
 POLICY_CACHE_S = 10.0
+# An import can bring older keys into a topic, so the client checks again after this time.
+CURRENT_TOPIC_CACHE_S = 10.0
 
 
 @lru_cache(maxsize=256)
@@ -75,7 +77,13 @@ def claim(
 
 def earlier_refusal(settings: Settings, topic: str, question: Claim) -> Steps[Refusal | None]:
     key = question._earlier_key()
-    return None if key is None else question._review_earlier((yield from lookup(settings, topic, key, question.group)))
+    if key is None or time.monotonic() < settings.current_topics.get(topic, 0.0):
+        return None
+    found = yield from lookup(settings, topic, key, question.group)
+    if found.get("legacy_topic") is False:
+        settings.current_topics[topic] = time.monotonic() + CURRENT_TOPIC_CACHE_S
+        return None
+    return question._review_earlier(found)
 
 
 def earlier_refusals(settings: Settings, topic: str, claims: Mapping[int, Claim]) -> Steps[dict[int, Refusal | Problem]]:

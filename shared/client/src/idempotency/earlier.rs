@@ -3,12 +3,34 @@
 //! The old key can also belong to another request, so it is looked up and never claimed. A fingerprint, the hash of a request that is
 //! stored with its response, tells requests apart. `docs/internals/http-storage.md` has the formats.
 
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::stored_headers::{FINGERPRINT, SCOPED, WEBHOOK_PREFIX};
 use super::{Reason, Reply};
 use crate::broker::DEFAULT_RETRY_DELAY;
 use crate::{Client, Error, Outcome, RecordRef, Result, StoredResult};
+
+/// An import can bring older keys into a topic, so the client checks again after this time.
+const CURRENT_TOPIC_TTL: Duration = Duration::from_secs(10);
+
+/// The topics that hold no keys of earlier formats, with the time at which the service reported that.
+#[derive(Clone, Debug, Default)]
+pub struct CurrentTopics(Arc<Mutex<HashMap<String, Instant>>>);
+
+impl CurrentTopics {
+    fn contains(&self, topic: &str) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(topic).is_some_and(|since| since.elapsed() < CURRENT_TOPIC_TTL)
+    }
+
+    fn insert(&self, topic: &str) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(topic.to_owned(), Instant::now());
+    }
+}
 
 /// The key that an earlier release gave a request.
 #[derive(Clone, Debug)]
@@ -42,7 +64,14 @@ impl EarlierKey {
     /// Returns the reply if the request with this fingerprint may already have run under this key.
     pub async fn reply(&self, client: &Client, topic: &str, fingerprint: &str) -> Result<Option<Reply>> {
         let (Self::Unescaped { key, .. } | Self::WithoutQuery { key }) = self;
+        if client.current_topics.contains(topic) {
+            return Ok(None);
+        }
         let mut found = client.lookup(topic, &RecordRef { key: key.clone(), ..RecordRef::default() }).await?;
+        if found.extra.get("legacy_topic") == Some(&Value::Bool(false)) {
+            client.current_topics.insert(topic);
+            return Ok(None);
+        }
         let home = found.extra.remove("home").unwrap_or_default();
         let HomeState { state, now, record } = serde_json::from_value(home).map_err(|error| Error::Decode(error.to_string()))?;
         let record = record.unwrap_or_default();

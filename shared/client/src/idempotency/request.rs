@@ -74,6 +74,7 @@ impl KeyedRequest {
 
     /// Returns the reply if an earlier release may have stored this request under another key. Call this before the claim.
     /// It calls the service only for a webhook delivery with a query, and for a key without a caller that begins like a caller's digest.
+    /// For a topic that is newer than those formats, it does so once in ten seconds.
     ///
     /// # Errors
     /// The lookup failed, so the request must not run.

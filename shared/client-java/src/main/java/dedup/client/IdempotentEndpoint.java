@@ -49,6 +49,7 @@ public final class IdempotentEndpoint {
     private final String topic;
     private final String region;
     private final EndpointOptions options;
+    private final LegacyLookups legacyLookups;
 
     /**
      * A buffered request. Header names are converted to lowercase.
@@ -127,6 +128,7 @@ public final class IdempotentEndpoint {
         this.topic = topic;
         this.region = region;
         this.options = options;
+        this.legacyLookups = new LegacyLookups(client, topic);
     }
 
     /**
@@ -290,13 +292,14 @@ public final class IdempotentEndpoint {
     private Optional<Refusal> findUnescaped(Request request, String caller, String key, Claim claim) throws DedupException {
         String unescaped = Requests.key(region, caller, key);
         if (unescaped.equals(claim.key())) return Optional.empty();
-        return EarlierRecord.reviewUnescaped(client.lookup(topic, unescaped, null), claim.fingerprint(), !Credentials.line(request).isEmpty());
+        boolean hasCredentials = !Credentials.line(request).isEmpty();
+        return legacyLookups.find(unescaped).flatMap(found -> EarlierRecord.reviewUnescaped(found, claim.fingerprint(), hasCredentials));
     }
 
     private Optional<Refusal> findWithoutQuery(Request request, String caller, String id, Claim claim) throws DedupException {
         String withoutQuery = Requests.webhookKey(region, caller, id, request.method(), request.path());
         if (withoutQuery.equals(claim.key())) return Optional.empty();
-        return EarlierRecord.reviewWithoutQuery(client.lookup(topic, withoutQuery, null));
+        return legacyLookups.find(withoutQuery).flatMap(EarlierRecord::reviewWithoutQuery);
     }
 
     private Response run(Request request, Claim claim, Callable<Response> application) throws Exception {
