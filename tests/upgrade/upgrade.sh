@@ -10,8 +10,9 @@ cd "$(dirname "$0")/../.."
 git rev-parse --verify --quiet HEAD >/dev/null || skip_suite 'this directory is not a Git checkout'
 last=$(cat tests/upgrade/last_release/commit.txt)
 git cat-file -e "$last" || fail 'the commits of the releases are missing; in a shallow clone, run git fetch --unshallow'
-# shellcheck disable=SC2046  # lists of commits
-[ $# -gt 0 ] || set -- $(git rev-list --no-walk=sorted $(ls tests/upgrade/releases) -- | sed -n "/^$last/{n;p;}")
+# Prints the commits of the data fixtures up to the last release, newest first.
+releases() { git rev-list "$last" | grep -E "^($(cd tests/upgrade/releases && echo * | tr ' ' '|'))"; }
+[ $# -gt 0 ] || set -- "$(releases | sed -n 2p)"
 
 # build_release COMMIT EXECUTABLE: uses today's Cargo profiles, so that most compiled dependencies can be reused.
 build_release() {
