@@ -13,6 +13,7 @@ use tokio::process::Command;
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, MutexGuard, OnceCell};
 
+use super::pacing::Admission;
 use crate::support::api::check;
 
 /// Each test holds this lock: shared in [`run`] and [`timed`], and exclusively in [`alone`].
@@ -25,6 +26,7 @@ thread_local! {
 /// Runs a test in parallel with others. Its servers have long timeouts, so the machine's speed cannot change its result.
 pub fn run(test: impl Future<Output = ()>) {
     let _shared = MACHINE.read().unwrap_or_else(PoisonError::into_inner);
+    let _admission = Admission::wait();
     block_on(&LONG_TIMEOUTS, Box::pin(test));
 }
 
@@ -180,14 +182,14 @@ impl Clocked {
         owner.batch_execute(&sql).await.unwrap();
     }
 
-    /// Like [`Self::forward`], but both instances learn the new time at once. Otherwise they can serve expired keys from their
+    /// Like [`Self::forward`], but all instances learn the new time at once. Otherwise they can serve expired keys from their
     /// caches for up to a second.
     pub async fn forward_and_sync(&mut self, by: Duration, topic: &str) {
         self.forward(by).await;
         self.sync_instances(topic).await;
     }
 
-    /// Moves the home's clock back. Both instances learn the new time at once.
+    /// Moves the home's clock back. All instances learn the new time at once.
     pub async fn back_and_sync(&mut self, by: Duration, topic: &str) {
         self.shift(-i64::try_from(by.as_millis()).unwrap()).await;
         self.sync_instances(topic).await;
@@ -195,9 +197,9 @@ impl Clocked {
 
     /// Checks a new key on each instance, because the home's response includes its time.
     async fn sync_instances(&self, topic: &str) {
-        for n in 0..2 {
+        for instance in self.testbed.regions().iter().flat_map(|region| &region.instances) {
             let new_key = format!("eu:tick-{:016x}", rand::random::<u64>());
-            check(&self.url(n), topic, json!({"key": new_key})).await.is("first");
+            check(&instance.url(), topic, json!({"key": new_key})).await.is("first");
         }
     }
 

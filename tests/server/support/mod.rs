@@ -3,3 +3,4 @@
 pub mod api;
 pub mod blocking;
 pub mod harness;
+mod pacing;
