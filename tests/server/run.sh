@@ -54,18 +54,21 @@ cargo test --locked --workspace --no-run
 cargo test --locked --workspace --tests --quiet -- --list "$@" >"$work/list"
 # shellcheck disable=SC2086  # a list of words
 sed -n 's/: test$//p' "$work/list" | grep $by_name >"$work/selected" ||
-    fail "no $speed test matches '$*'; the suites rust-slow and benchmarks run the tests named slow_…, and the suite rust all others"
+    fail "no $speed test matches '$*'; the suite rust-slow runs the tests named slow_…, and the suite rust all others"
 tests_using timed >"$work/timed"
 tests_using alone >"$work/alone"
 
 [ "$speed" = slow ] || [ $# -gt 0 ] || cargo_test --doc
-# The tests often wait for servers, so two cores can run more than two at a time.
-run_tests "${RUST_TEST_THREADS:-6}" "$(grep -v -f "$work/timed" -f "$work/alone" "$work/selected")"
+# This is an upper limit. support/pacing.rs starts each test when the machine has time for it.
+run_tests "${RUST_TEST_THREADS:-8}" "$(grep -v -f "$work/timed" -f "$work/alone" "$work/selected")"
 run_tests 4 "$(grep -f "$work/timed" "$work/selected")"
 run_tests 1 "$(grep -f "$work/alone" "$work/selected")"
 
-echo 'Slowest tests:'
-sort -rn "$TEST_TIMES_FILE" | sed -n 1,10p
+times=target/test-times/$speed.txt
+mkdir -p target/test-times
+sort -rn "$TEST_TIMES_FILE" >"$times"
+echo "Slowest tests (all are in $times):"
+sed -n 1,10p "$times"
 # The shared servers stop only after their test program has exited.
 wait_until 60 has_no_temporary_files || fail "the tests left these files in $TMPDIR: $(ls -A "$TMPDIR")"
 exit "$status"

@@ -27,6 +27,7 @@ DEDUP_FUZZ_REQUESTS=50000 DEDUP_SERIES_KEYS=1000000 \
 DEDUP_REPEAT=100 cargo test --locked --workspace --test suite -- slow_p1_case_g1
 DEDUP_REPEAT=5 cargo test --locked --workspace --test suite -- slow_the_ledger slow_what_is_forgotten \
     slow_p1_rotation_under_load
+DEDUP_BULK=5 cargo test --locked --workspace --test suite -- janitor::table_growth::
 DEDUP_FUZZ_CONFIGS=300000 cargo test --locked --workspace --test fuzz
 DEDUP_DAYS=365 DEDUP_KEYS_A_DAY=20000 DEDUP_KILLS=300 \
     cargo test --locked --workspace --test suite -- --nocapture cold::simulated_month cold::archived_verdicts \

@@ -3,16 +3,19 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::config::{self, Home, Instance};
 use crate::process::CommandSpec;
-use crate::slot::ProcessSlot;
+use crate::slot::{POLL, ProcessSlot};
 use crate::watchdog::{ProcessKind, Watchdog};
 use crate::{Error, Options, user};
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than the pause between two rounds of the janitors in tests.
+const QUIET_TIME: Duration = Duration::from_millis(500);
+const QUIET_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A janitor process. Its configuration and log file persist across restarts.
 #[derive(Debug)]
@@ -112,6 +115,21 @@ impl Janitor {
     #[must_use]
     pub fn count_in_log(&self, text: &str) -> usize {
         std::fs::read_to_string(&self.log).map_or(0, |log| log.matches(text).count())
+    }
+
+    /// Waits until the janitor has stopped logging its steps, for at most a few seconds. This proves nothing, but is a cheap sign that
+    /// `dedup janitor --dry-run` will find no work. Polling with that command costs more CPU time than the work itself.
+    pub async fn wait_until_quiet(&self) {
+        let log_bytes = || std::fs::metadata(&self.log).map_or(0, |log| log.len());
+        let began = Instant::now();
+        let (mut bytes, mut changed) = (log_bytes(), began);
+        while changed.elapsed() < QUIET_TIME && began.elapsed() < QUIET_WAIT_MAX {
+            tokio::time::sleep(POLL).await;
+            let latest = log_bytes();
+            if latest != bytes {
+                (bytes, changed) = (latest, Instant::now());
+            }
+        }
     }
 
     /// Sends SIGKILL and waits for the process to exit.

@@ -127,6 +127,7 @@ impl Cold {
     /// Waits until the janitor has nothing left to do.
     pub async fn wait_until_idle(&self) {
         wait_until("nothing is due", Duration::from_secs(60), || async {
+            self.janitor().wait_until_quiet().await;
             let plan = self.plan().await;
             if plan.trim() == "eu: no maintenance is due" { Ok(()) } else { Err(plan) }
         })

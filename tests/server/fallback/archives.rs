@@ -47,6 +47,7 @@ impl TwoRegions {
         let janitor = self.testbed.region(region).janitor.as_ref().unwrap();
         janitor.start().await.unwrap();
         wait_until("nothing is due", TIMEOUT, || async {
+            janitor.wait_until_quiet().await;
             let plan = stdout_of(&mut self.janitor_command(region, &["janitor", "--dry-run"])).await;
             if plan.contains("no maintenance is due") { Ok(()) } else { Err(plan) }
         })

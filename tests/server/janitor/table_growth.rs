@@ -1,6 +1,6 @@
 //! No table grows without a bound, and large tables do not delay requests.
 //!
-//! The row counts are chosen for `make test`. `DEDUP_BULK=10` makes them ten times as large.
+//! Each table gets enough rows for ten or more pages of its reader. `DEDUP_BULK` multiplies them, as the suite `soak` does.
 
 use std::time::Duration;
 
@@ -13,7 +13,6 @@ use crate::support::api::{call, check, post, topic, topic_with};
 use crate::support::blocking::{DeleteGate, claim_during, claim_new_keys};
 use crate::support::harness::{options, run};
 
-/// Working through the bulk takes about 15 s of CPU time, which this test shares with five others.
 const BULK_TIMEOUT: Duration = Duration::from_secs(300);
 const READ_LOG_FUNCTION: &str = "SELECT pg_get_functiondef('dedup.forgets_v1(bigint, bigint, bigint, int)'::regprocedure)";
 
@@ -33,6 +32,7 @@ fn slow_a_long_forget_log_does_not_block_an_instance_from_starting() {
         late.kill9().await;
         let owner = eu.postgres.connect("dedup_owner").await;
         let sql = "INSERT INTO dedup.forget_log SELECT n, gen_random_uuid(), dedup.now_ms() FROM generate_series(1, $1::bigint) n";
+        // The most entries that an instance keeps.
         let entries = bulk(1_000_000);
         owner.execute(sql, &[&entries]).await.unwrap();
         owner.execute("UPDATE dedup.forget_position SET pos = $1, at_ms = dedup.now_ms()", &[&entries]).await.unwrap();
@@ -81,13 +81,13 @@ fn slow_many_tombstones_and_old_rows_delay_no_claim() {
             cold.janitor().exit_status().await.map(|_| ()).ok_or(String::from("still running"))
         })
         .await;
-        let rows = bulk(300_000);
+        let rows = bulk(60_000);
         for sql in [
             "INSERT INTO dedup.tombstones (digest, place) SELECT gen_random_uuid(), 1 FROM generate_series(1, $1::bigint)",
             "INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason) \
              SELECT 1, '', 'forget', '', '', gen_random_uuid(), '' FROM generate_series(1, $1::bigint)",
             "INSERT INTO dedup.forget_log SELECT n, gen_random_uuid(), 1 FROM generate_series(1, $1::bigint) n",
-            "INSERT INTO dedup.forgotten_keys SELECT gen_random_uuid(), 1 FROM generate_series(1, $1::bigint / 10)",
+            "INSERT INTO dedup.forgotten_keys SELECT gen_random_uuid(), 1 FROM generate_series(1, $1::bigint / 3)",
         ] {
             owner.execute(sql, &[&rows]).await.unwrap();
         }
@@ -130,7 +130,7 @@ fn slow_many_topic_use_rows_delay_no_claim() {
         let (gone, busy) = (topic(&url, "gone").await, topic_with(&url, "busy", json!({"window_ms": 86_400_000})).await);
         check(&url, &busy, json!({"key": "eu:1"})).await.is("first");
         let owner = cold.owner().await;
-        let rows = bulk(200_000);
+        let rows = bulk(40_000);
         let sql = "INSERT INTO dedup.topic_use SELECT (SELECT topic_id FROM dedup.topics WHERE name = $2), n FROM generate_series(1, $1::bigint) n";
         owner.execute(sql, &[&rows, &busy]).await.unwrap();
         let deleting = call(reqwest::Method::DELETE, &url, "/v1/topics/none", None, &[]);
