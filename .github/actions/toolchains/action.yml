@@ -7,9 +7,14 @@ runs:
       with:
         micromamba-binary-path: /usr/local/bin/micromamba
         init-shell: none
-    - uses: actions/setup-python@v6
-      with:
-        python-version-file: .python-version
+    # actions/setup-python has no builds for Debian, so this takes conda-forge's, as the suites do.
+    - name: Install Python
+      shell: bash
+      run: |
+        . tests/support/lib.sh
+        python=$(find_python)
+        ln -s "$python" /usr/local/bin/
+        ln -s "$python" /usr/local/bin/python3
     - uses: actions/setup-go@v6
       with:
         go-version-file: shared/client-go/go.mod
