@@ -2,7 +2,7 @@
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 .PHONY: help run demo setup build package dist manual references sbom lint test suites test-all
-.PHONY: lint-quick deny test-slow test-exclusive test-concurrent test-extended test-dist
+.PHONY: lint-quick deny test-slow test-dist
 .PHONY: setup-run setup-dist packaged debug debug-workspace
 
 RUN_SUITES := sh tests/support/run.sh
@@ -60,8 +60,8 @@ else
 	@$(if $(filter disk,$(SUITES_NEED)),$(RUN_ON_DISK),$(RUN_SUITES)) $(ARGS)
 endif
 
-test-all: ## Run every lint and test (hours)
-	@$(MAKE) --keep-going lint deny test test-slow test-extended
+test-all: debug-workspace tools-all ## Run every lint and test (hours); repeat it to resume
+	@sh tests/support/test-all.sh
 
 # The remaining targets are not in the help. CI, releases and the targets above use them.
 
@@ -84,19 +84,10 @@ deny:
 	@$(RUN_SUITES) deny
 
 # Runs the tests that CI runs after `make test`.
-test-slow: test-exclusive test-concurrent
-
-test-exclusive: debug-workspace tools-slow
-	@$(RUN_SUITES) $(call suites_in,ci-exclusive)
-
-test-concurrent: debug-workspace tools-slow
-	@$(RUN_SUITES) --jobs 3 $(call suites_in,ci-concurrent)
-
-test-extended: debug-workspace tools-all
+test-slow: debug-workspace tools-slow
 	@status=0; \
-	sh tests/support/with-brokers.sh $(RUN_SUITES) --jobs 3 $(call suites_in,extended-concurrent) || status=1; \
-	$(RUN_SUITES) $(call suites_in,extended-exclusive) || status=1; \
-	$(RUN_ON_DISK) $(call suites_in,faults) || status=1; \
+	$(RUN_SUITES) rust-slow || status=1; \
+	$(RUN_SUITES) --jobs 3 $(call suites_in,ci-concurrent) || status=1; \
 	exit $$status
 
 setup-run:

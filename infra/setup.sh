@@ -52,8 +52,8 @@ check() {
             ls /usr/lib/*/faketime/libfaketime.so.1 >/dev/null 2>&1 || need faketime
             /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || need python3 python3-psycopg2
             ;;
-        slow) check mariadb clients jvm ;;
-        all) check lint slow console openapi monitoring brokers recipes packaging dist pooler ha image load-balancers systemd ;;
+        slow) check mariadb clients jvm console ;;
+        all) check lint slow openapi monitoring brokers recipes packaging dist pooler ha image load-balancers systemd ;;
         dist)
             check venv
             has objcopy || need binutils

@@ -1,23 +1,16 @@
 #!/bin/sh
-# Runs the storage, SQL, cold tier and failover tests on several Postgres versions.
+# Runs the storage, SQL, cold tier and failover tests on newer versions of Postgres than Debian's.
 #
-#   sh tests/server/matrix.sh [--quick] [VERSION...]        (default: debian 16 17 18)
-#
-# --quick runs only the short storage, SQL and managed-provider tests.
+#   sh tests/server/matrix.sh VERSION...        (16, 17 or 18)
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
 
-filters='sql_callers:: homes::safeguards:: homes::providers:: janitor::rotation:: claims::stored_rows:: claims::races::
-    claims::windows:: claims::leases:: admin::stats:: incidents::'
-if [ "${1:-}" = --quick ]; then
-    filters="$filters cold::life_cycle:: maintenance::import:: maintenance::export:: --skip slow_"
-    shift
-else
-    filters="$filters cold:: janitor:: maintenance::import maintenance::export:: maintenance::damaged_exports::
-        maintenance::streams:: homes::routing:: homes::tls:: claims::key_identity:: claims::crashes::
-        claims::unknown_outcomes:: admin::open_claims::"
-fi
+[ $# -gt 0 ] || fail "usage: $0 VERSION..."
+filters='sql_callers:: homes::safeguards:: homes::providers:: claims::stored_rows:: claims::races:: claims::windows::
+    claims::leases:: admin::stats:: incidents:: cold:: janitor:: maintenance::import maintenance::export::
+    maintenance::damaged_exports:: maintenance::streams:: homes::routing:: homes::tls:: claims::key_identity::
+    claims::crashes:: claims::unknown_outcomes:: admin::open_claims::'
 
 # Copy the executables, so that a build during this long run does not change them.
 make_work_dir
@@ -26,27 +19,22 @@ DEDUP_BIN=$work/dedup
 cargo test --locked --workspace --test suite --no-run --message-format json-render-diagnostics >"$work/build.json"
 cp "$(sed -n '/#dedup-tests@.*"name":"suite"/s/.*"executable":"\([^"]*\)".*/\1/p' "$work/build.json")" "$work/suite"
 
-[ $# -gt 0 ] || set -- debian 16 17 18
 printf '\nPostgres | result | time\n' >"$work/table"
 failed=0
 for major; do
     case $major in
-    debian) version='' ;;
     16) version=16.14 ;;
     17) version=17.10 ;;
     18) version=18.6 ;;
-    *) fail "unknown Postgres version '$major'; use debian, 16, 17 or 18" ;;
+    *) fail "unknown Postgres version '$major'; use 16, 17 or 18" ;;
     esac
-    bin=''
-    if [ -n "$version" ]; then
-        if ! installed=$(conda_install "postgres-$major" "postgresql=$version"); then
-            skip "Postgres $major could not be installed"
-            continue
-        fi
-        # The postgres user may not have access to the checkout.
-        cp -r "$(dirname "$installed")" "$work/$major"
-        bin=$work/$major/bin
+    if ! installed=$(conda_install "postgres-$major" "postgresql=$version"); then
+        skip "Postgres $major could not be installed"
+        continue
     fi
+    # The postgres user may not have access to the checkout.
+    cp -r "$(dirname "$installed")" "$work/$major"
+    bin=$work/$major/bin
     log=$work/$major.log
     began=$(date +%s)
     # shellcheck disable=SC2086  # a list of words

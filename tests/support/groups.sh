@@ -9,31 +9,30 @@ set -eu
 # In the groups that run several suites at a time, the longest come first, so that both cores stay busy until the end.
 print_group() {
     case $1 in
-    quick-lints) echo java rustfmt scripts python examples ;;
+    quick-lints) echo java rustfmt scripts python examples test-all-resumes ;;
     lints) print_group quick-lints && echo clippy deny ;;
 
-    # These depend on real timeouts, so no other suite runs beside them. The example keeps RocketMQ's
-    # default timeout of 3 s, which aborts its startup on a busy machine.
-    ci-exclusive) echo faults-smoke demo rocketmq-example ;;
-    ci-concurrent) echo python-client conformance payments java-client go typescript model last-release jvm-unit ;;
+    # Some of their tests depend on real timeouts, so no other suite runs beside them.
+    server) echo rust rust-slow ;;
+    ci-concurrent) echo python-client conformance payments console java-client go typescript model last-release jvm-unit ;;
 
     extended-concurrent)
-        echo spring-differential spring relay dist recipes brokers spring-boot3 python-versions spring-traced operator manual
+        echo spring-differential spring relay dist recipes brokers python-versions spring-traced operator manual
         echo differential monitoring shop spring-old-boot spring-mariadb typescript-runtimes go-libraries kubernetes generated-clients
         echo charts compose openapi dashboards
         ;;
     # These run Cargo, or depend on real timeouts.
     extended-exclusive)
-        echo rust-slow console doc benchmarks upgrade install matrix pooler differential-pairs spring-pairs survival schemathesis image
-        echo load-balancers systemd payments-full
+        echo doc upgrade install postgres18 pooler differential-pairs spring-pairs survival schemathesis image
+        echo load-balancers systemd payments-full rocketmq-example
         ;;
     faults) echo faults ha ;;
 
-    tests) echo rust && print_groups ci-exclusive ci-concurrent extended-concurrent extended-exclusive faults ;;
-    # Benchmarks, long repetitions, and other selections of the tests above.
+    tests) print_groups server ci-concurrent extended-concurrent extended-exclusive faults ;;
+    # Benchmarks, long repetitions, other selections of the tests above, and versions between the oldest and the newest.
     on-demand)
         echo python-speed typescript-speed proxy-speed brokers-speed spring-speed inbox-speed relay-speed
-        echo brokers-full soak chaos jvm postgres18
+        echo brokers-full soak chaos jvm postgres-between spring-boot3 spring-boot3-pairs
         ;;
     *) echo "unknown group '$1'; the groups are listed in $0" >&2 && exit 2 ;;
     esac
@@ -50,7 +49,7 @@ print_section() {
 if [ $# = 0 ]; then
     printf 'Usage: make suites ARGS="NAME... [-- SUITE_ARGS]"\n\n'
     print_group lints | print_section Lints
-    { echo rust && print_groups ci-exclusive ci-concurrent; } | print_section 'Tests of .ci/run'
+    print_groups server ci-concurrent | print_section 'Tests of .ci/run'
     print_groups extended-concurrent extended-exclusive faults | print_section 'Further tests of make test-all'
     print_group on-demand | print_section 'On demand'
     printf '\ntests/support/suites.sh names the script of each suite, and tests/README.md says which to run.\n'

@@ -61,6 +61,11 @@ wait_until() {
 # free_port: prints a loopback port that no other test receives until this script exits.
 free_port() { python3 -I "$REPOSITORY/tests/support/testkit/ports.py" $$; }
 
+# clean_commit: prints the checkout's commit, or nothing if the tree has changes or is not a Git checkout.
+clean_commit() {
+    if changes=$(git status --porcelain 2>/dev/null) && [ -z "$changes" ]; then git rev-parse HEAD; fi
+}
+
 # Background processes
 
 spawned=''

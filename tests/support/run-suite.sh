@@ -13,6 +13,10 @@ look_up "$suite"
 deadline=${TEST_DEADLINE_SECONDS:-$((minutes * 60))}
 export TEST_SKIPS_FILE="$result.skips" TEST_COUNTS_FILE="$result.counts"
 : >"$TEST_SKIPS_FILE"
+# test-all.sh names a directory that keeps the results. A suite's own runs of other suites do not count.
+records=${TEST_RECORDS:-}
+unset TEST_RECORDS
+[ -z "$records" ] || commit=$(clean_commit)
 
 session_pids() { ps -s "$session" -o pid=,stat= | awk '$2 !~ /^Z/ { print $1 }'; }
 session_is_empty() { [ -z "$(session_pids)" ]; }
@@ -64,4 +68,10 @@ cpu_seconds=$(awk -F '[ms ]+' 'NR == 2 { printf "%d", ($1 + $3) * 60 + $2 + $4 }
 # Print the result at once, because a run that is killed never reaches the summary.
 printf '%s  %-18s %5d s  %5d s CPU%s\n' "$verdict" "$suite" "$seconds" "$cpu_seconds" "$detail" | tee "$result"
 awk 'NF { print "      skipped: " $0 }' "$TEST_SKIPS_FILE" >>"$result"
+if [ -n "$records" ]; then
+    cp "$result" "$records"
+    if [ "$verdict" = PASS ] && [ ! -s "$TEST_SKIPS_FILE" ] && [ "$(clean_commit)" = "$commit" ]; then
+        echo "$commit" >"$records/$suite.passed"
+    fi
+fi
 [ "$jobs" = 1 ] || flock "$results/output.lock" cat "$result.log" >&3

@@ -14,11 +14,7 @@ look_up() {
     tools='' build=debug-workspace disk=''
     case $1 in
     rust) minutes=45 command='sh tests/server/run.sh quick' ;;
-    rust-slow) minutes=60 command='sh tests/server/run.sh slow --skip benchmarks::' ;;
-    # The parts of rust-slow that CI runs. Only the fault rig's tests are outside a module.
-    faults-smoke) minutes=20 command='sh tests/server/run.sh slow --skip ::' ;;
-    demo) minutes=20 command='sh tests/server/run.sh slow cli::demo:: telemetry::incident::' ;;
-    benchmarks) minutes=30 command='sh tests/server/run.sh slow benchmarks::' ;;
+    rust-slow) minutes=60 command='sh tests/server/run.sh slow' ;;
     model) minutes=60 command='sh tests/faults/model/run.sh' ;;
     operator) minutes=90 command='sh tests/faults/operator/run.sh' ;;
     openapi) minutes=10 tools=openapi command='sh tests/deploy/openapi/run.sh' ;;
@@ -46,8 +42,9 @@ look_up() {
     spring) minutes=40 tools=jvm command='env BOOT_VERSIONS=4 sh tests/clients/jvm/run.sh starter' ;;
     spring-boot3) minutes=40 tools=jvm command='env BOOT_VERSIONS=3 sh tests/clients/jvm/run.sh starter' ;;
     spring-old-boot) minutes=30 tools=jvm command='sh tests/clients/jvm/old-boot/run.sh' ;;
-    spring-differential) minutes=60 tools='jvm mariadb' command='sh tests/clients/jvm/run.sh differential' ;;
-    spring-pairs) minutes=60 tools='jvm mariadb' command='sh tests/clients/jvm/run.sh differential --all' ;;
+    spring-differential) minutes=60 tools='jvm mariadb' command='sh tests/clients/jvm/run.sh differential --boot 4' ;;
+    spring-pairs) minutes=60 tools='jvm mariadb' command='sh tests/clients/jvm/run.sh differential --all --boot 4' ;;
+    spring-boot3-pairs) minutes=60 tools='jvm mariadb' command='sh tests/clients/jvm/run.sh differential --all --boot 3' ;;
     spring-mariadb) minutes=30 tools='jvm mariadb' command='sh tests/clients/jvm/run.sh mariadb' ;;
     spring-traced) minutes=40 tools=jvm command='sh tests/clients/jvm/run.sh traced' ;;
     rocketmq-example) minutes=20 tools=jvm command='sh tests/clients/jvm/run.sh recipe' ;;
@@ -68,12 +65,13 @@ look_up() {
     python) minutes=15 tools=lint command='sh tests/lint/python.sh' ;;
     scripts) minutes=10 tools=lint command='sh tests/lint/scripts.sh' ;;
     examples) minutes=15 tools=lint command='sh tests/lint/examples.sh' ;;
+    test-all-resumes) minutes=5 command='sh tests/support/test-all-test.sh' ;;
     deny) minutes=10 command='sh tests/lint/deny.sh' ;;
     doc) minutes=30 command='env RUSTDOCFLAGS=-Dwarnings cargo doc --locked --workspace --no-deps' ;;
     brokers-full) minutes=150 tools=brokers command='sh tests/clients/brokers/run.sh all' ;;
     pooler) minutes=45 tools=pooler command='sh tests/deploy/pooler/run.sh' ;;
-    postgres18) minutes=30 command='sh tests/server/matrix.sh --quick 18' ;;
-    matrix) minutes=180 command='sh tests/server/matrix.sh' ;;
+    postgres18) minutes=60 command='sh tests/server/matrix.sh 18' ;;
+    postgres-between) minutes=120 command='sh tests/server/matrix.sh 16 17' ;;
     schemathesis) minutes=60 tools=openapi command='sh tests/deploy/openapi/schemathesis.sh' ;;
     image) minutes=30 tools=image command='sh tests/deploy/packaging/image.sh' ;;
     dashboards) minutes=10 command='sh infra/grafana/check/schema.sh' ;;

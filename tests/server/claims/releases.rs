@@ -53,10 +53,9 @@ fn holding_failures_also_holds_expired_leases() {
         let path = "/v1/topics/held-by-flag";
         let topic = get(&url, path).await.body;
         assert_eq!(topic["on_failure"], "hold");
-        for (fields, pointer) in [
-            (json!({"on_failure": "hold", "consistency": "eventual"}), "/on_failure"),
-            (json!({"on_failure": "takeover"}), "/on_failure"),
-        ] {
+        for (fields, pointer) in
+            [(json!({"on_failure": "hold", "consistency": "eventual"}), "/on_failure"), (json!({"on_failure": "takeover"}), "/on_failure")]
+        {
             assert_eq!(put(&url, path, policy(fields)).await.fails(400, "invalid-field").body["pointer"], pointer);
         }
     });

@@ -1,5 +1,7 @@
 #!/bin/sh
-# Starts an application on the oldest supported versions of Spring Boot, and checks that it skips a duplicate.
+# Starts an application on the oldest supported Spring Boot, and checks that it skips a duplicate.
+#
+#   sh tests/clients/jvm/old-boot/run.sh [VERSION...]
 set -eu
 cd "$(dirname "$0")/../../../.."
 . tests/support/lib.sh
@@ -41,7 +43,8 @@ make_work_dir
 start_dedup 127.0.0.1:0
 
 # Earlier versions cannot read the class files of Java 25.
-for version in 3.4.4 3.4.13; do
+[ $# -gt 0 ] || set -- 3.4.4
+for version; do
     use_boot "$version"
     works annotation
     works filter
