@@ -52,7 +52,7 @@ fn slow_released_claims_neither_hide_held_keys_nor_make_them_costly() {
             if packed == 0 { Ok(()) } else { Err(packed.to_string()) }
         })
         .await;
-        let list = format!("open_claims_v2(home_id, secret_id, '{{{topic}}}', '{{in_doubt}}', NULL, NULL, 0, NULL, 100)");
+        let list = format!("open_claims_v2(home_id, secret_id, '{{{topic}}}', '{{in_doubt}}', NULL, NULL, 0, NULL, 100, NULL)");
         for call in [list.as_str(), "gauges_v3(home_id, secret_id, 10000)", &format!("count_unfinished('{topic}', NULL)")] {
             let rows = rows_read(&owner, call).await;
             assert!((10..1000).contains(&rows), "{call} read {rows} rows");

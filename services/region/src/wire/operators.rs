@@ -52,7 +52,6 @@ pub struct OpenClaimDetails {
     /// When the key expires. Null if it never does, or while it is held.
     pub expires_at: Option<String>,
     /// Id of the record, as in the audit log. A batch of keys to resolve accepts it instead of the key.
-    #[schema(required = false)]
     pub record: String,
 }
 

@@ -150,7 +150,7 @@ END $$;
 -- list_order.
 CREATE OR REPLACE FUNCTION dedup.open_claims_v2(p_home uuid, p_secret bytea, p_topics text[],
     p_states text[], p_note text, p_owner text, p_after_topic int, p_after uuid, p_limit int,
-    p_group text DEFAULT NULL)
+    p_group text)
   RETURNS TABLE (topic_id int, list_order uuid, topic text, digest uuid, grp text, key text,
     owner text, note text, state text, fence bigint, first_seen bigint, expires bigint, ends bigint,
     meta int, at_ms bigint)

@@ -57,7 +57,8 @@ BEGIN
        AND (EXISTS (SELECT FROM unnest(p.proargnames) parameter WHERE length(parameter) = 1)
               AND p.proname <> 'next_ids'
             OR (p.proname, p.pronargs) IN (('open_claims_v2', 9), ('conflicts_v1', 8))
-            OR p.proname IN ('forget_v1', 'journal_forget_v1', 'resolve_v1', 'force_release_v1')
+            OR p.proname IN ('forget_v1', 'journal_forget_v1', 'resolve_v1', 'force_release_v1',
+                             'open_claims_v2', 'conflicts_v1')
               AND p.pronargdefaults > 0)
   LOOP
     EXECUTE format('ALTER FUNCTION %s RENAME TO %I', v_function.signature, v_function.proname || '_replaced');

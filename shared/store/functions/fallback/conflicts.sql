@@ -28,7 +28,7 @@ END $$;
 -- first. p_open omits acknowledged ones. p_topic, p_in (the home that made one of the two grants)
 -- and p_digest (the key's hash) are optional filters.
 CREATE OR REPLACE FUNCTION dedup.conflicts_v1(p_home uuid, p_secret bytea, p_topic text, p_in text,
-    p_since bigint, p_open boolean, p_before bigint, p_limit int, p_digest uuid DEFAULT NULL)
+    p_since bigint, p_open boolean, p_before bigint, p_limit int, p_digest uuid)
   RETURNS TABLE (id bigint, found_ms bigint, topic text, grp text, key text, sides text,
     acknowledged_ms bigint, acknowledged_by text, note text)
   LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off

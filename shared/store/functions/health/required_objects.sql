@@ -20,7 +20,7 @@ CREATE OR REPLACE FUNCTION dedup.required_objects()
     ('forget_log', 'pos'), ('forget_position', 'one'), ('forgotten_keys', 'digest'), ('heartbeat', 'one'),
     ('home', 'one'), ('id_flushes', 'id'), ('import_sources', 'number'), ('imported', 'source, kind, id'),
     ('imports', 'import_id'), ('janitor_clock', 'one'), ('janitor_failures', 'task'),
-    ('jobs', 'job_id'), ('journal', 'digest, fence'),
+    ('jobs', 'job_id'), ('journal', 'digest, fence'), ('legacy_topics', 'name'),
     ('layout', 'one'), ('layout_summary', 'one'), ('layout_wait', 'one'), ('move_changes', 'id'),
     ('moved_open', 'digest'), ('moves', 'prefix, source'), ('ownership', 'one'),
     ('packed_texts', 'first_fence'), ('reconciled', 'one'), ('sampled_rows', 'relation'),
