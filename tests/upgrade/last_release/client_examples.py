@@ -14,6 +14,12 @@ from manual import Break, all_blocks, blocks, user_pages
 Sources = dict[Path, str]
 # The manual's fragments assume these names.
 PYTHON_PRELUDE = "from dedup_client import *\nclient: {}Client\n"
+# One TypeScript example continues another, and calls the reader's own functions.
+TYPESCRIPT_PRELUDE = """import { Client, idempotent } from 'dedup-client';
+declare const client: Client;
+declare function createCharge(cents: number, options: object): Promise<{ id: string }>;
+declare function findCharge(orderId: string): Promise<{ id: string } | undefined>;
+"""
 
 
 def programs(release: Path, pattern: str) -> Sources:
@@ -56,7 +62,8 @@ def typescript(release: Path) -> Iterator[Break]:
     project, sources = release / "infra/examples/node", programs(release, "node/src/*.ts")
     for number, block in enumerate(all_blocks(release, "ts")):
         sources[project / f"manual-{number}.ts"] = block.name
-        (project / f"manual-{number}.ts").write_text(block.code)
+        prelude = TYPESCRIPT_PRELUDE if "findCharge" in block.code else ""
+        (project / f"manual-{number}.ts").write_text(prelude + block.code)
     client = f"{ROOT}/shared/client-typescript/dist"
     paths = {"dedup-client": [f"{client}/index.d.ts"], "dedup-client/*": [f"{client}/*/index.d.ts"]}
     options = {"noEmit": True, "rootDir": ".", "paths": paths}
@@ -76,8 +83,7 @@ def go(release: Path) -> Iterator[Break]:
 
 def java(release: Path) -> Iterator[Break]:
     """Compiles the example projects, and each page's complete files, with today's libraries."""
-    # The release's examples use Spring Boot 3, so its libraries precede those of today's examples.
-    paths = [ROOT / "tests/clients/jvm/listeners/boot3/target/test-classpath.txt"]
+    paths = [ROOT / "tests/clients/jvm/listeners/boot4/target/test-classpath.txt"]
     paths += sorted(ROOT.glob("infra/examples/*/target/test-classpath.txt"))
     javac = ["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-Xmaxerrs", "1000"]
     javac += ["-cp", ":".join(path.read_text().strip() for path in paths)]

@@ -16,7 +16,7 @@ FAILED = "=== exit status"
 
 def examples(release: Path) -> list[Block]:
     """Only some pages need nothing but the README's set-up. The release's own test lists them."""
-    test = (release / "tests/suite/documents.rs").read_text()
+    test = (release / "tests/server/repository/documents/mod.rs").read_text()
     pages = re.findall(r'"(.+)"', re.findall(r"const WITH_EXAMPLES.*?\];", test, re.S)[0])
     found = [block for page in pages for block in blocks(release, release / page, "sh")]
     return [block for block in found if not block.code.startswith("make ")]
