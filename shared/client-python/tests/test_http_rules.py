@@ -4,6 +4,7 @@ import asyncio
 import gzip
 import json
 import pickle
+import uuid
 import zlib
 from dataclasses import replace
 from decimal import Decimal
@@ -286,10 +287,13 @@ def test_a_deliverys_query_is_part_of_its_key(api):
 @pytest.mark.parametrize("headers", [None, {}, {"dedup-fingerprint": "sha256:0", "dedup-scoped": "1"}])
 def test_a_delivery_that_an_earlier_release_stored_neither_runs_nor_replays(api, client, target, headers):
     api.options = {"key_json": "/id", "paths": ["/hook"], "wait_ms": 0}
-    grant = client.claim(api.topic, "eu:" + "".join(sha256(scope).hexdigest()[:32] + "/" for scope in (b"acme", b"POST /hook")) + "d")
-    assert code(api.post(target, json={"id": "d"})) == (409, "in-progress")
+    # Only this topic counts as migrated.
+    api.topic, delivery = "payments", {"id": uuid.uuid4().hex}
+    scopes = "".join(sha256(scope).hexdigest()[:32] + "/" for scope in (b"acme", b"POST /hook"))
+    grant = client.claim(api.topic, f"eu:{scopes}{delivery['id']}")
+    assert code(api.post(target, json=delivery)) == (409, "in-progress")
     client.complete(grant.claim_token, None if headers is None else StoredResult(b"secret", headers=headers))
-    assert (api.post(target, json={"id": "d"}).text, api.effects) == ('{"duplicate":true}', [])
+    assert (api.post(target, json=delivery).text, api.effects) == ('{"duplicate":true}', [])
 
 
 @middlewares
