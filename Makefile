@@ -86,7 +86,7 @@ deny:
 # Runs the tests that CI runs after `make test`.
 test-slow: debug-workspace tools-slow
 	@status=0; \
-	$(RUN_SUITES) rust-slow || status=1; \
+	$(RUN_SUITES) $(filter-out rust,$(call suites_in,server)) || status=1; \
 	$(RUN_SUITES) --jobs 3 $(call suites_in,ci-concurrent) || status=1; \
 	exit $$status
 

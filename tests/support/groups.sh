@@ -13,11 +13,11 @@ print_group() {
     lints) print_group quick-lints && echo clippy deny ;;
 
     # Some of their tests depend on real timeouts, so no other suite runs beside them.
-    server) echo rust rust-slow ;;
-    ci-concurrent) echo python-client conformance payments console java-client go typescript model last-release jvm-unit ;;
+    server) echo rust rust-slow console ;;
+    ci-concurrent) echo conformance model java-client go typescript last-release jvm-unit ;;
 
     extended-concurrent)
-        echo spring-differential spring relay dist recipes brokers python-versions spring-traced operator manual
+        echo python-client spring-differential spring payments relay dist recipes brokers python-versions spring-traced operator manual
         echo differential monitoring shop spring-old-boot spring-mariadb typescript-runtimes go-libraries kubernetes generated-clients
         echo charts compose openapi dashboards
         ;;
