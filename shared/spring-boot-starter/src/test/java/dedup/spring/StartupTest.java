@@ -226,7 +226,7 @@ class StartupTest {
 
         assertThat(log)
                 .containsSubsequence(
-                        "APPLICATION FAILED TO START", "EmptyGroup.pay has an empty group", "Action:", "\"default\"");
+                        "APPLICATION FAILED TO START", "EmptyGroup.pay has an empty group", "Action:", "\"billing\"");
         application.run("--shop.group=billing").close();
     }
 
