@@ -39,6 +39,9 @@ def send(settings: Settings, endings: Sequence[Ending], deadline_s: float) -> St
     for n, code in dropped_results.items():
         if problems[n] is None:
             log.warning("the service rejected a result (%s); duplicates will not get it", code)
+    for ending, problem in zip(endings, problems, strict=True):
+        if problem is None and isinstance(ending, Complete) and ending._on_recorded:
+            ending._on_recorded()
     return problems
 
 

@@ -28,7 +28,7 @@ class Inbox:
 
     A function may return ORM objects, which are flushed for their generated ids. The commit expires them, so a FastAPI route that only
     calls the function needs `expire_on_commit=False`. Duplicates load the current rows.
-    Results of up to 1 MiB stay in the table for its retention, whatever the topic's `keep_results_ms` is.
+    Results of up to 1 MiB stay in the table as long as their rows, whatever the topic's `keep_results_ms` is.
 
     If a session has `before_commit` listeners, the flush is left to the commit, and each message of a batch has its own transaction.
     The changes of a call inside your own transaction may still be flushed earlier.
@@ -39,9 +39,10 @@ class Inbox:
     session: Any = None
     """A SQLAlchemy session, `scoped_session` or connection. `@idempotent` also takes an expression, such as `"self.session"`."""
     retention_ms: int = 7 * 86_400_000
-    """How long the table keeps a key. It must exceed the longest time between a crash and the redelivery.
+    """How long the table keeps a key at least. A replay after a restore of your database recovers the messages of this period.
 
-    A process that is running handlers deletes older rows once a minute, on one connection outside your pool.
+    A row stays longer until the service has its key's completion, or the key's window ends. A process that is running handlers
+    deletes old rows at least once a minute, on one connection outside your pool.
     """
 
     def __post_init__(self) -> None:

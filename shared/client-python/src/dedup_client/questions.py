@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
-from dataclasses import KW_ONLY, dataclass, replace
+from collections.abc import Callable, Mapping
+from dataclasses import KW_ONLY, dataclass, field, replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias
 
@@ -169,6 +169,7 @@ class Complete:
     outcome: Literal["succeeded", "failed"] = "succeeded"
     inbox_receipt: str | None = None
     """Set by inbox mode."""
+    _on_recorded: Callable[[], None] | None = field(default=None, kw_only=True, repr=False, compare=False)
 
     def write(self) -> dict[str, Any]:
         """Returns the request's JSON fields."""

@@ -1,10 +1,13 @@
 """What inbox mode needs from a database framework."""
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, NamedTuple, Protocol
 
 from .._outcomes import Transaction
+
+COMPLETED_ROWS_MAX = 100_000
 
 
 class Result(NamedTuple):
@@ -36,6 +39,10 @@ class SourceState:
 
     is_checked = False
     next_prune = 0.0
+
+    def __init__(self) -> None:
+        self.completed: deque[tuple[bytes, int]] = deque(maxlen=COMPLETED_ROWS_MAX)
+        """The `key_id` and `attempt_id` of the rows to confirm. A row that drops out stays in the table until its window ends."""
 
 
 class Database(Connection, Protocol):

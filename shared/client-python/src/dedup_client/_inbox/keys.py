@@ -15,6 +15,8 @@ from .table import STABLE_OFFSET, Row, now_ms
 # The rest of `attempt_id` is the key's generation.
 _RANDOM_BITS = 40
 _RECEIPT_TIME_MS_MAX = (2**32 - 1) * 1000
+# If the window equals the retention, their ends differ only by the skew of two clocks.
+_CONFIRMATION_GAIN_MS_MIN = 60_000
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
 
@@ -69,7 +71,7 @@ class KeyFactory:
     """Turns the service's decisions into the rows of one attempt."""
 
     def __init__(self, topic: str, retention_ms: int) -> None:
-        self._topic, self._prune_at_ms = topic, now_ms() + retention_ms
+        self._topic, self._prune_at_ms = topic, prune_time_ms(retention_ms)
         self._random_bits = secrets.randbits(_RANDOM_BITS)
 
     def key(self, answer: Answer, group: str | None) -> Key:
@@ -87,8 +89,21 @@ class KeyFactory:
             attempt_id=answer.raw.get("generation", 0) << _RANDOM_BITS | self._random_bits,
             granted_at_ms=_to_ms(answer.first_seen_at),
             expires_at_ms=_to_ms(answer.expires_at) if answer.expires_at else None,
-            prune_at_ms=STABLE_OFFSET + min(kept_until_ms, _RECEIPT_TIME_MS_MAX),
+            prune_at_ms=STABLE_OFFSET + kept_until_ms,
         )
+
+
+def prune_time_ms(retention_ms: int) -> int:
+    """Returns the end of a retention that starts now, or the latest time that a receipt can hold."""
+    return min(now_ms() + retention_ms, _RECEIPT_TIME_MS_MAX)
+
+
+def needs_confirmation(row: Row, grant: Grant) -> bool:
+    """Whether a confirmation would let the pruner delete this stable row sooner."""
+    assert grant.first_seen_at is not None
+    # The receipt refers to this row, so it must not expire before the grant.
+    outlasts_grant = row.kept_until_ms > _to_ms(grant.first_seen_at)
+    return outlasts_grant and not row.is_expired_at(row.kept_until_ms + _CONFIRMATION_GAIN_MS_MIN)
 
 
 def _to_ms(instant: datetime) -> int:

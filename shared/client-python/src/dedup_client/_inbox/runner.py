@@ -90,7 +90,7 @@ class _Runner:
             finally:
                 if renewal is not None:
                     renewal.stop()
-        pruning.start_if_due(self._database.source)
+        pruning.start_if_due(self._database.source, self._mode.retention_ms)
         return results
 
     def _run_together(self, runs: Sequence[Run], startable: Iterable[tuple[Run, Any]], factory: KeyFactory) -> bool:

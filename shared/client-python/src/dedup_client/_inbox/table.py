@@ -114,15 +114,28 @@ class Table:
         if key_ids:
             self._execute(f"{self._delete} WHERE {_any_of(key_ids)}{' AND expires_at_ms = 0' if unless_applied else ''}", key_ids)
 
-    def prune(self, offset: int, limit: int) -> int:
-        """Returns the number of rows that were due. `offset` selects stable rows or claim rows. Deleting by key avoids range locks."""
+    def confirm(self, rows: Sequence[tuple[bytes, int]]) -> None:
+        """Lets stable rows, given by `key_id` and `attempt_id`, expire at their prune time. The service must have their completions."""
+        any_row = " OR ".join(["(key_id = %s AND attempt_id = %s)"] * len(rows))
+        statement = f"UPDATE {self._by_key} SET expires_at_ms = prune_at_ms - {STABLE_OFFSET} WHERE {any_row}"
+        self._execute(statement, [value for row in sorted(rows) for value in row])
+
+    def prune(self, offset: int, limit: int, due_ms: int, next_due_ms: int) -> int:
+        """Deletes the due rows that have expired, postpones the others, and returns the number of both.
+
+        `offset` selects stable rows or claim rows. Writing by key avoids range locks.
+        """
         statement = "SELECT key_id, prune_at_ms FROM dedup_inbox WHERE prune_at_ms >= %s AND prune_at_ms < %s ORDER BY prune_at_ms"
-        if due := self._execute(f"{statement} LIMIT {limit}", [offset, offset + now_ms()]).rows:
+        if due := self._execute(f"{statement} LIMIT {limit}", [offset, offset + due_ms]).rows:
             key_ids, latest = sorted(bytes(row[0]) for row in due), due[-1][1]
             if offset:
                 statement = "UPDATE dedup_inbox SET granted_at_ms = %s WHERE key_id = %s AND granted_at_ms < %s"
                 self._execute(statement, [latest - offset, WATERMARK, latest - offset])
-            self._execute(f"{self._delete} WHERE {_any_of(key_ids)} AND prune_at_ms <= %s", [*key_ids, latest])
+            still_due = f"WHERE {_any_of(key_ids)} AND prune_at_ms <= %s"
+            next_time = f"{offset} + CASE WHEN expires_at_ms < {next_due_ms} THEN expires_at_ms ELSE {next_due_ms} END"
+            statement = f"UPDATE {self._by_key} SET prune_at_ms = {next_time} {still_due} AND (expires_at_ms IS NULL OR expires_at_ms > %s)"
+            self._execute(statement, [*key_ids, latest, due_ms])
+            self._execute(f"{self._delete} {still_due}", [*key_ids, latest])
         return len(due)
 
     def _select(self, key_ids: Sequence[bytes], suffix: str = "") -> dict[bytes, Row]:

@@ -14,7 +14,7 @@ from ..errors import DedupError, Problem, describe
 from ..once import Released, Unsettled, log
 from .admission import Admission, encode_result
 from .database import Database, Rollback
-from .keys import Receipt
+from .keys import Receipt, needs_confirmation
 from .sql_errors import is_aborted_transaction
 from .table import Row, Table, misconfigured
 
@@ -111,6 +111,8 @@ class UnitOfWork:
         table_id = self._table.identity().attempt_id if stable else 0
         for run in finished:
             run.amend_completion(inbox_receipt=Receipt(table_id, stable[run].kept_until_ms).write() if run in stable else None)
+            if (row := stable.get(run)) and needs_confirmation(row, run.work.grant):
+                run.amend_completion(_on_recorded=partial(self._database.source.state.completed.append, (row.key_id, row.attempt_id)))
             run.transaction = transaction
         if transaction.is_callers:
             self._on_callers_commit({run: applied.get(run) for run in finished})

@@ -8,7 +8,8 @@ import org.springframework.util.Assert;
 /**
  * Settings of {@link Idempotent.Mode#INBOX}.
  *
- * @param retention How long the inbox table keeps a key. It must exceed the time from a crash to the redelivery.
+ * @param retention How long the inbox table keeps a key at least. A row stays longer until the service has its key's
+ *     completion, or the key's window ends.
  */
 @ConfigurationProperties("dedup.inbox")
 public record DedupInboxProperties(@DefaultValue("7d") Duration retention) {

@@ -33,13 +33,13 @@ public final class BackgroundCompletions implements SmartLifecycle, AopInfrastru
     }
 
     /**
-     * After a crash, the claim of an acknowledged message stays open. Its key must then need no operator, and its row
-     * must stop every duplicate until the window ends.
+     * After a crash, the claim of an acknowledged message stays open. Its key must then need no operator, and its
+     * window must end with the retention, because the claim and its row stay until then.
      */
     private boolean mayStayOpen(Grant grant, Map<String, Object> policy) {
         boolean isLastAttempt = policy.get("max_attempts") instanceof Long max && max > 0 && grant.attempt() >= max;
-        boolean rowOutlastsWindow = policy.get("window_ms") instanceof Long ms && ms <= retention.toMillis();
-        return "retry".equals(policy.get("on_failure")) && !isLastAttempt && rowOutlastsWindow;
+        boolean isWindowShort = policy.get("window_ms") instanceof Long ms && ms <= retention.toMillis();
+        return "retry".equals(policy.get("on_failure")) && !isLastAttempt && isWindowShort;
     }
 
     @Override

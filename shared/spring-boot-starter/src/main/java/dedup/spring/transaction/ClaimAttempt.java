@@ -32,6 +32,7 @@ public final class ClaimAttempt implements KeyStore.Attempt {
     private final Map<Integer, String> inboxReceipts = new HashMap<>();
     private boolean recorded = true;
     private Predicate<Grant> mayCompleteLater = _ -> false;
+    private Runnable onCompleted = () -> {};
 
     /** How many more keys run than are claimed. An inbox table can skip a granted key, and run a duplicate. */
     private int unclaimed;
@@ -107,6 +108,11 @@ public final class ClaimAttempt implements KeyStore.Attempt {
         // A skipped key completes at once, because its earlier claim may have stayed open for long.
         if (attempt.verdicts().equals(List.of(Verdict.RUN))) mayCompleteLater = rule;
         unclaimed = Collections.frequency(attempt.verdicts(), Verdict.RUN) - own.size();
+    }
+
+    /** @param action runs if this thread completes every key that has a receipt */
+    void onCompleted(Runnable action) {
+        onCompleted = action;
     }
 
     void addReceipt(int position, String receipt) {
@@ -193,10 +199,13 @@ public final class ClaimAttempt implements KeyStore.Attempt {
     }
 
     private void complete(StoredResult result, Outcome outcome) {
+        // A rollback to a savepoint may have released the claims, which leaves no completion to fail.
+        boolean coversReceipts = outcome == Outcome.PROCESSED && own.size() >= inboxReceipts.size();
         int keys = forget();
         if (outcome == Outcome.FAILED || !completeInBackground(result)) {
             List<Problem> problems = claims.complete(result, outcome == Outcome.FAILED, inboxReceipts);
             recorded = problems.isEmpty();
+            if (recorded && coversReceipts) onCompleted.run();
             reporter.unrecorded(problems);
         }
         reporter.outcome(outcome, keys);

@@ -5,8 +5,11 @@ import dedup.spring.RetryLaterException;
 import dedup.spring.verdict.Verdicts;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.UUID;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.LinkedBlockingQueue;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.transaction.PlatformTransactionManager;
@@ -17,6 +20,7 @@ import org.springframework.transaction.support.TransactionTemplate;
 final class Inbox {
     private static final Log LOG = LogFactory.getLog("dedup.spring.Inbox");
     private static final int PRUNE_BATCH_ROWS = 500;
+    private static final int COMPLETED_ROWS_MAX = 100_000;
 
     private interface Statements<T> {
         T run(InboxTable table) throws SQLException;
@@ -24,6 +28,7 @@ final class Inbox {
 
     private final TransactionTemplate transactions;
     private final Duration retention;
+    private final BlockingQueue<InboxTable.RowVersion> completed = new LinkedBlockingQueue<>(COMPLETED_ROWS_MAX);
     private volatile boolean verified;
     private volatile boolean failed;
 
@@ -87,14 +92,43 @@ final class Inbox {
         }
     }
 
-    /** Deletes all rows past their retention, in short transactions. */
+    /** Queues rows whose completions the service has. A row that does not fit stays until its window ends. */
+    void noteCompleted(List<InboxTable.RowVersion> rows) {
+        rows.forEach(completed::offer);
+    }
+
+    /** Lets the queued rows expire at the end of their retention, instead of the end of their window. */
+    void confirm() {
+        try {
+            // Rows that arrive meanwhile wait for the next run, so that pruning gets its turn.
+            for (int left = completed.size(); left > 0; left -= PRUNE_BATCH_ROWS) {
+                List<InboxTable.RowVersion> rows = new ArrayList<>();
+                completed.drainTo(rows, PRUNE_BATCH_ROWS);
+                inTransaction(false, table -> {
+                    table.confirm(rows);
+                    return null;
+                });
+            }
+        } catch (RuntimeException error) {
+            if (!Thread.currentThread().isInterrupted()) {
+                LOG.warn("Cannot confirm rows of dedup_inbox, which stay until their window ends: "
+                        + error.getMessage());
+            }
+        }
+    }
+
+    /**
+     * Deletes the rows that are past their retention and have expired, in short transactions. Any other row may be the
+     * only proof of its work.
+     */
     void prune() {
+        // With a fixed time, a postponed row cannot become due again in this run.
+        long nowMs = System.currentTimeMillis();
         try {
             for (long offset : List.of(0L, InboxRow.STABLE_OFFSET)) {
                 int rows = PRUNE_BATCH_ROWS;
                 while (rows == PRUNE_BATCH_ROWS && !Thread.currentThread().isInterrupted()) {
-                    rows = inTransaction(
-                            false, table -> table.prune(offset, System.currentTimeMillis(), PRUNE_BATCH_ROWS));
+                    rows = inTransaction(false, table -> table.prune(offset, nowMs, pruneAtMs(), PRUNE_BATCH_ROWS));
                 }
             }
         } catch (RuntimeException error) {

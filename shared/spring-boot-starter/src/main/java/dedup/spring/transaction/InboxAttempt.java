@@ -37,6 +37,8 @@ final class InboxAttempt implements KeyStore.Attempt {
     private final Map<Integer, InboxRow> stableRows = new HashMap<>();
     /** Filled only after a conflict, when the count of an insert does not say which rows are new. */
     private final Set<String> inserted = new HashSet<>();
+    /** The rows to confirm once the service has their completions. */
+    private final List<InboxTable.RowVersion> unconfirmed = new ArrayList<>();
 
     InboxAttempt(ClaimAttempt claims, List<Verdict> verdicts, KeyTransaction transaction) throws SQLException {
         this.claims = claims;
@@ -67,8 +69,17 @@ final class InboxAttempt implements KeyStore.Attempt {
         }
         running.forEach((position, key) -> {
             verdicts.set(position, Verdict.RUN);
-            if (key.isGranted()) stableRows.put(position, key.row());
+            noteStableRow(position, key, key.row());
         });
+    }
+
+    private void noteStableRow(int position, InboxKey key, InboxRow row) {
+        if (key.isGranted()) stableRows.put(position, row);
+        if (key.needsConfirmation(row)) unconfirmed.add(new InboxTable.RowVersion(row.id(), row.attemptId()));
+    }
+
+    List<InboxTable.RowVersion> unconfirmedRows() {
+        return unconfirmed;
     }
 
     /** These rows need no lock, because the stable row makes the workers of all releases since 0.3.0 take turns. */
@@ -115,7 +126,7 @@ final class InboxAttempt implements KeyStore.Attempt {
             }
             running.remove(position);
             verdicts.set(position, InboxLookup.skip(proof.get().result(), verdicts.get(position)));
-            if (key.isGranted() && proof.get().isStable()) stableRows.put(position, proof.get());
+            if (key.isGranted() && proof.get().isStable()) noteStableRow(position, key, proof.get());
             if (inserted.contains(key.row().id())) obsolete.add(key.row().id());
         });
         table.delete(obsolete);

@@ -12,8 +12,18 @@ import java.util.Optional;
  * @param keptUntilMsMin null for a grant. Otherwise, rows that are pruned earlier belong to a previous life of the key
  */
 record InboxKey(String key, InboxRow row, String claimRowId, Long keptUntilMsMin) {
+    /** If the window equals the retention, their ends differ only by the skew of two clocks. */
+    private static final long CONFIRMATION_GAIN_MS_MIN = 60_000;
+
     boolean isGranted() {
         return keptUntilMsMin == null;
+    }
+
+    /** Whether a confirmation would let the pruner delete this key's stable row sooner. */
+    boolean needsConfirmation(InboxRow stable) {
+        // The receipt refers to that row, so it must not expire before the grant.
+        return stable.keptUntilMs() > row.grantedAtMs()
+                && !stable.isExpiredAt(stable.keptUntilMs() + CONFIRMATION_GAIN_MS_MIN);
     }
 
     /** This key, for a call that follows the one that inserted its row. */

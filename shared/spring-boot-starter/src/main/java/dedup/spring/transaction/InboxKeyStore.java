@@ -74,6 +74,7 @@ public final class InboxKeyStore implements KeyStore {
             InboxAttempt attempt = new InboxAttempt(claims, verdicts, own);
             attempt.insertKeys(keys, service);
             claims.decidedByInbox(attempt, mayCompleteLater);
+            claims.onCompleted(() -> inbox.noteCompleted(attempt.unconfirmedRows()));
             return attempt;
         });
     }

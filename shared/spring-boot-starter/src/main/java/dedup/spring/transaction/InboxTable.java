@@ -34,6 +34,9 @@ final class InboxTable {
     private static final long PLACEHOLDER_ATTEMPT = -1;
     private static final HexFormat HEX = HexFormat.of();
 
+    /** A row as one attempt has written it. A later attempt may replace it. */
+    record RowVersion(String id, long attemptId) {}
+
     private final Connection connection;
     private final boolean postgres;
 
@@ -169,12 +172,24 @@ final class InboxTable {
                 List.of(json, HEX.parseHex(row.id()), row.attemptId()));
     }
 
+    /** Lets stable rows expire at their prune time. The service must have their completions. */
+    void confirm(List<RowVersion> rows) throws SQLException {
+        List<Object> values = new ArrayList<>();
+        rows.forEach(row -> Collections.addAll(values, HEX.parseHex(row.id()), row.attemptId()));
+        String anyRow = String.join(" OR ", Collections.nCopies(rows.size(), "(key_id = ? AND attempt_id = ?)"));
+        update(
+                "UPDATE " + byKey() + " SET expires_at_ms = prune_at_ms - " + InboxRow.STABLE_OFFSET + " WHERE "
+                        + anyRow,
+                values);
+    }
+
     /**
-     * Deletes by primary key, because a range delete in MySQL locks gaps and blocks inserts. Returns the count.
+     * Deletes the due rows that have expired, postpones the others, and returns the number of both. It writes by
+     * primary key, because a range in MySQL locks gaps and blocks inserts.
      *
      * @param offset that of the stable rows, or zero for the claim rows of earlier releases
      */
-    int prune(long offset, long nowMs, int limit) throws SQLException {
+    int prune(long offset, long nowMs, long nextDueMs, int limit) throws SQLException {
         String sql = "SELECT key_id, prune_at_ms FROM dedup_inbox WHERE prune_at_ms >= ? AND prune_at_ms < ?"
                 + " ORDER BY prune_at_ms LIMIT " + limit;
         List<String> ids = new ArrayList<>();
@@ -192,8 +207,19 @@ final class InboxTable {
                     "UPDATE dedup_inbox SET granted_at_ms = ? WHERE key_id = ? AND granted_at_ms < ?",
                     List.of(latest - offset, HEX.parseHex(WATERMARK), latest - offset));
         }
+        postponeUnexpired(ids, latest, offset, nowMs, nextDueMs);
         deleteDue(ids, latest);
         return ids.size();
+    }
+
+    private void postponeUnexpired(List<String> ids, long pruneAtMsMax, long offset, long nowMs, long nextDueMs)
+            throws SQLException {
+        if (ids.isEmpty()) return;
+        String nextTime = offset + " + LEAST(COALESCE(expires_at_ms, " + nextDueMs + "), " + nextDueMs + ")";
+        update(
+                "UPDATE " + byKey() + " SET prune_at_ms = " + nextTime + " WHERE " + anyOf(ids)
+                        + " AND prune_at_ms <= ? AND (expires_at_ms IS NULL OR expires_at_ms > ?)",
+                parameters(ids, pruneAtMsMax, nowMs));
     }
 
     private void deleteDue(List<String> ids, long pruneAtMsMax) throws SQLException {

@@ -12,6 +12,7 @@ import org.springframework.transaction.PlatformTransactionManager;
 /** Keeps one {@link Inbox} per transaction manager, and prunes them on a background thread. */
 public final class Inboxes extends StartupStep implements AutoCloseable {
     private static final long PRUNE_INTERVAL_MS_MAX = 60_000;
+    private static final long CONFIRM_INTERVAL_MS = 1_000;
 
     private final Duration retention;
     private final Map<PlatformTransactionManager, Inbox> inboxes = new IdentityHashMap<>();
@@ -26,6 +27,8 @@ public final class Inboxes extends StartupStep implements AutoCloseable {
         return inboxes.computeIfAbsent(manager, unused -> {
             Inbox inbox = new Inbox(manager, retention);
             long intervalMs = Math.min(retention.toMillis(), PRUNE_INTERVAL_MS_MAX);
+            pruner.scheduleWithFixedDelay(
+                    inbox::confirm, CONFIRM_INTERVAL_MS, CONFIRM_INTERVAL_MS, TimeUnit.MILLISECONDS);
             pruner.scheduleWithFixedDelay(inbox::prune, intervalMs, intervalMs, TimeUnit.MILLISECONDS);
             return inbox;
         });

@@ -14,6 +14,7 @@ import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
+import java.time.Duration;
 import java.time.Instant;
 import java.util.Arrays;
 import java.util.HexFormat;
@@ -341,6 +342,38 @@ abstract class InboxContract extends ApplicationTest {
     }
 
     @Test
+    void aRowWithoutACompletionStaysUntilItsWindowEnds() {
+        createTopic(Map.of("window_ms", Duration.ofDays(30).toMillis()));
+        start();
+        String receipt = depositWithoutCompletion("crashed");
+        depositWithoutCompletion("abandoned");
+        deposits.one("single");
+        deposits.all(List.of("a", "b"));
+        application.getBean(TransactionTemplate.class).execute(_ -> deposits.one("joined"));
+
+        pruneAfter(Duration.ofDays(8), 2);
+
+        assertThat(deposits.one("crashed")).isEqualTo(receipt);
+        assertThat(own.effects()).containsExactly("crashed", "abandoned", "single", "a", "b", "joined");
+        pruneAfter(Duration.ofDays(23), 0);
+    }
+
+    @Test
+    void aRowWithoutACompletionStaysIfItsWindowNeverEnds() {
+        createTopic(Map.of("window_ms", "forever"));
+        start();
+        insertClaimRow("earlier release");
+        String receipt = depositWithoutCompletion("crashed");
+        deposits.one("completed");
+
+        pruneAfter(Duration.ofDays(400), 2);
+
+        assertThat(deposits.one("crashed")).isEqualTo(receipt);
+        assertThat(deposits.one("earlier release")).isEqualTo("earlier");
+        assertThat(own.effects()).containsExactly("crashed", "completed");
+    }
+
+    @Test
     void aTableThatDisappearsUsesNoAttempt() {
         createTopic(Map.of("max_attempts", 1));
         start();
@@ -480,6 +513,18 @@ abstract class InboxContract extends ApplicationTest {
                 grantedAtMs,
                 grantedAtMs + 86_400_000,
                 new StoredResult(value, "application/json").serialize().getBytes(StandardCharsets.UTF_8));
+    }
+
+    /** Ages the rows, and has an application that prunes every second delete all but this many. */
+    private void pruneAfter(Duration time, int rowsMax) {
+        own.jdbc.update("""
+                UPDATE dedup_inbox SET granted_at_ms = granted_at_ms - %1$d, expires_at_ms = expires_at_ms - %1$d,
+                    prune_at_ms = prune_at_ms - %1$d
+                WHERE prune_at_ms < %2$d""".formatted(time.toMillis(), Long.MAX_VALUE));
+        properties.put("dedup.inbox.retention", "1s");
+        try (var _ = startApplication(JDBC, Deposits.class)) {
+            eventually(() -> assertThat(own.inboxRows()).isLessThanOrEqualTo(rowsMax));
+        }
     }
 
     /** Starts another worker on the key, and returns once it has sent its insert. */
