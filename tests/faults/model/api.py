@@ -12,7 +12,8 @@ from clock import parse_time
 
 def normalize(body: Json) -> Json:
     """Parses the times, and turns `previous.note` into `previous_note` and so on."""
-    body |= {f"previous_{name}": value for name, value in (body.get("previous") or {}).items()}
+    for part in "previous", "verification":
+        body |= {f"{part}_{name}": value for name, value in (body.get(part) or {}).items()}
     for name, value in body.items():
         if (name == "at" or name.endswith("_at")) and isinstance(value, str):
             body[name] = parse_time(value)

@@ -6,7 +6,7 @@ from testkit import Json
 
 from cluster import REGIONS
 from keys import Key, KeyId
-from records import Record
+from records import Record, describe_verification
 from report import Subject, ViolationError, require, show
 from world import World
 
@@ -58,13 +58,14 @@ def check_key(world: World, key: Key, claims: list[Json]) -> None:
             raise ViolationError("held-listed", "a claim is listed twice", show(found[0]))
         require("held-listed", expected, found[0] if found else NOT_LISTED)
         if found:
+            key.note_fence(found[0]["fence"] if home == key.home else None)
             world.cases[f"held:listed-{'home' if home == key.home else 'fallback'}"] += 1
 
 
 def describe(record: Record | None, key: Key, now: int) -> Json:
     if record is None or not record.is_held(key.topic.policy, now):
         return NOT_LISTED
-    return {
+    return describe_verification(record, now) | {
         "state": "in_progress" if now < record.ends else "in_doubt",
         "first_seen_at": record.first_seen,
         "lease_expires_at": record.ends,

@@ -3,10 +3,8 @@
 from dataclasses import replace
 
 import admin
-import key_actions
 import key_requests
 import refusals
-import resolutions
 import verifications
 from bulk_forgets import forget_times
 from cluster import REGIONS
@@ -74,15 +72,7 @@ def send_stale_fence(world: World, key: Key) -> None:
     for kind in "no_effect", "failed":
         claim(world, key, key.home)
         release(world, key, kind)
-    if key not in world.all_keys:
-        return
-    stale = {"fence": key.grants[min(key.grants)].fence}
-    with world.checking(key):
-        for action, fields in ("force-release", stale), ("resolve", stale | {"as": "retry"}):
-            key_actions.send_twice(world, key, action, fields, key_actions.check_ending)
-    item = {"key": key.name, "group": key.group} | stale
-    for _ in range(2):
-        resolutions.send(world, {key: item}, "retry", is_dry=False)
+    verifications.Script(world, key).use_old_fences()
 
 
 def free_held_keys(world: World) -> str:

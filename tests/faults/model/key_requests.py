@@ -163,6 +163,10 @@ def check_decision(world: World, key: Key, decider: str, request: Request, respo
     if response.get("verdict") == "mismatch" and "first_seen_at" not in response:
         world.cases[f"archived:mismatch-{'rest' if 'tier' in response else 'sql'}"] += 1
     key.store(decider, found)
+    if response.get("verdict") == "in_doubt" and decider == key.home and "fence" in response:
+        if found[0] and found[0].verification:
+            require("verify-fence", [{"fence": found[0].verification.record_fence}], response)
+        key.note_fence(response["fence"])
     if grant:
         key.add_grant(grant)
     if (token := response.get("claim_token")) and found[0]:

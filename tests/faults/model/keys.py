@@ -25,6 +25,8 @@ class Verifier:
 
     request: Request
     fence: str
+    # The fence that operators see meanwhile.
+    listed_fence: str
     token: str
     key_id: str
     started_at: int
@@ -47,8 +49,13 @@ class Key(Subject):
     overlaps: set[frozenset[Grant]] = field(default_factory=set)
     # What operators have done in the key's home, each with the fence of the record that it ended.
     actions: list[tuple[str, str]] = field(default_factory=list)
+    # The same for the records of fallback homes.
+    fallback_actions: list[tuple[str, str]] = field(default_factory=list)
+    # Each fence that the key's home has shown, with the `first_seen` of the attempt that the home
+    # had at that time. There are several if the model was unsure of the record.
+    fences: dict[str, set[int]] = field(default_factory=dict)
     verifiers: list[Verifier] = field(default_factory=list)
-    # The tokens that verifications have invalidated.
+    # The tokens that verifications and force-releases have invalidated.
     revoked: list[str] = field(default_factory=list)
     # The audit entries of verifications, newest first, by `key_id`, which a forget-all changes.
     audited: dict[str, list[Json]] = field(default_factory=dict)
@@ -81,8 +88,24 @@ class Key(Subject):
             if record and record.state == "done" and home == self.home:
                 self.cached.setdefault(record, None)
 
+    def note_fence(self, fence: str | None) -> None:
+        """Ties a new fence to the home's current attempt. Seeing it again changes nothing."""
+        if fence:
+            self.fences.setdefault(fence, self._attempts())
+
+    def has_outlived(self, fence: str) -> bool:
+        """Whether the home has another attempt than the one that the fence was seen with."""
+        attempts = self._attempts()
+        return bool(attempts) and attempts.isdisjoint(self.fences.get(fence, attempts))
+
+    def revoke_tokens(self, record: Record) -> None:
+        for grant in (self.grants[owner] for owner in record.owners):
+            self.revoked += grant.tokens
+            grant.tokens = []
+
     def add_grant(self, grant: Grant) -> None:
         if grant.decided_in == self.home:
+            self.note_fence(grant.fence)
             self._note_overlaps(grant)
         else:
             if grant.record.attempt > 1:
@@ -168,6 +191,7 @@ class Key(Subject):
         self.forget(unreached, now)
         self.records.clear()
         self.actions.clear()
+        self.fallback_actions.clear()
 
     def forget_range(self, times: range, unreached: set[str], now: int) -> bool:
         """Applies a forget job. Returns whether it certainly removes the home's record."""
@@ -212,6 +236,9 @@ class Key(Subject):
             if record.state == "done" and (home == self.home or grant in self.journal):
                 grant.record = grant.record.archived(drops_fingerprint=drops_fingerprints)
         self.store(home, (record and archived(record) for record in self.records[home]))
+
+    def _attempts(self) -> set[int]:
+        return {record.first_seen for record in self.records[self.home] if record}
 
     def _end_lapsed_attempts(self, region: str) -> None:
         for grant in list(self.journal):

@@ -29,7 +29,10 @@ class Request:
 class Verification:
     """A consumer's lease to find out whether the work of a key in doubt has happened."""
 
+    # The fence of the verifier's token.
     fence: str
+    # The fence that the record has. It becomes `fence` when the verifier reports a result.
+    record_fence: str
     request: Request
     # The end of the lease, or the time of the failure. 0 if the key need not settle after it.
     ends: int
@@ -58,7 +61,7 @@ class Record:
     note: str | None = None
     # The kind of the release that ended the claim. The state can still be `in_progress`, with an
     # expired lease: for a held failure, or if `not_started` has restored such a record.
-    # It is `verification` if a verification has taken the expired lease from its owner.
+    # It is `verification` or `force-release` if one of these has taken the lease from its owner.
     released_as: str | None = None
     is_held_failure: bool = False
     # What `previous` describes, and `not_started` restores.
@@ -70,6 +73,15 @@ class Record:
     def is_open(self) -> bool:
         """Whether the token can still complete the claim."""
         return self.state == "in_progress" and not self.released_as
+
+    @property
+    def open_verification(self) -> Verification | None:
+        """The verification that a token can still end. Its lease may have expired."""
+        return self.verification if self.verification and self.verification.is_open else None
+
+    def active_verification(self, now: int) -> Verification | None:
+        current = self.open_verification
+        return current if current and now < current.ends else None
 
     def is_verified_under(self, fence: str) -> bool:
         return self.verification is not None and self.verification.fence == fence
@@ -186,6 +198,16 @@ def describe(record: Record, verdict: str, policy: Policy, now: int) -> Json:
     return body | {"claim_token": None}
 
 
+def describe_verification(record: Record, now: int) -> Json:
+    """Returns the fields that a verification decides in a lookup or a list."""
+    active = record.active_verification(now)
+    return ({"fence": record.verification.record_fence} if record.verification else {}) | {
+        "verification_owner": active and active.request.owner,
+        "verification_lease_expires_at": active and active.ends,
+        "verification_lease_ms_left": active and active.ends - now,
+    }
+
+
 def describe_previous(record: Record | None) -> Json:
     if record is None or record.attempt == 0:
         return {"previous_attempt": None}
@@ -259,6 +281,8 @@ def release(record: Record, body: Json, policy: Policy, now: int) -> Record:
 
 def resolve(record: Record, how: str, policy: Policy, now: int) -> Record:
     """Ends a claim as an operator. `how` is a resolution, or `force-release`."""
+    if how == "force-release" and policy.holds:
+        return replace(record, ends=now, released_as=how, verification=None)
     if how in ("succeeded", "failed"):
         record = replace(record.ended("done", policy, now), outcome=how)
     else:

@@ -9,7 +9,8 @@ from cluster import REGIONS
 from event_requests import body_of, draw_event, look_up_entity, new_call
 from report import Subject, require
 from settle import reached_homes, settle
-from topics import HOLDING
+from topics import HOLDING, Topic
+from unfinished import list_unfinished
 from world import GROUPS, World
 
 
@@ -40,7 +41,24 @@ def omit_hold(world: World) -> str:
     with world.checking(topic.subject):
         for region in REGIONS:
             check_omission(world, topic.name, body, region)
+        check_omission(world, topic.name, body | {"mode": "observe"}, world.operator)
+        check_observe_mode(world, topic)
     return "omit-hold"
+
+
+def check_observe_mode(world: World, topic: Topic) -> None:
+    """A hold topic stops enforcing only if the request confirms it, and counts the freed keys."""
+    path, body = f"/v1/topics/{topic.name}", topic.policy.settings() | {"mode": "observe"}
+    expected = {"http_status": 409, "code": "hold-enforced", "pointer": "/mode"}
+    for query in "", "?dry_run=true", "?free_unfinished=1000000":
+        world.expect_twice("hold-enforced", "PUT", path + query, body, expected)
+    path += "?stop_enforcing=true"
+    settle(world)
+    if any(claim["state"] == "in_doubt" for claim in list_unfinished(world, topic)):
+        expected = {"http_status": 409, "code": "unfinished-claims"}
+        world.expect_twice("hold-enforced", "PUT", path, body, expected)
+    expected = {"code": None, "changes": {"mode": {"old": "enforce", "new": "observe"}}}
+    world.expect_twice("hold-enforced", "PUT", f"{path}&dry_run=true", body, expected)
 
 
 def check_omission(world: World, topic: str, body: Json, region: str) -> None:

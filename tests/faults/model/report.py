@@ -13,7 +13,8 @@ HEADLINE_FIELDS = ["verdict", "code", "state"]
 UNINTERESTING_FIELDS = {
     *["at", "caches", "certainty", "claim_token", "detail", "entity"],
     *["home_region", "key", "lease_ms_left", "owner", "previous", "reason", "retry_after_ms"],
-    *["key_id", "served_by", "status", "title", "type"],
+    *["key_id", "served_by", "status", "title", "type", "verification"],
+    *["verification_caller", "verification_lease_ms_left"],
 }
 
 

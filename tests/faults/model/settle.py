@@ -11,7 +11,13 @@ from testkit import Json, wait_until
 from cluster import REGIONS
 from held_claims import check_list
 from keys import ABANDONED_AFTER_MS, Key
-from records import Record, archived_fingerprints, describe_archived, state_for_operator
+from records import (
+    Record,
+    archived_fingerprints,
+    describe_archived,
+    describe_verification,
+    state_for_operator,
+)
 from report import matches, show, unexpected
 from world import World
 
@@ -125,6 +131,7 @@ def check_record(
     if not found:
         raise unexpected(invariant, expected, actual)
     key.store(key.home, found)
+    key.note_fence(actual.get("fence"))
     return str(actual["fence"]) if "fence" in actual else None
 
 
@@ -138,7 +145,7 @@ def describe(record: Record | None, key: Key, now: int, actual: Json) -> Json:
         has_fingerprint = reported if reported in allowed else allowed[0]
         return {"state": "done", "has_fingerprint": has_fingerprint} | archived
     state = state_for_operator(record, policy, now)
-    return {
+    return describe_verification(record, now) | {
         # A lookup does not tell these states apart.
         "state": "in_progress" if state == "lapsed" else state,
         "first_seen_at": record.first_seen,

@@ -94,10 +94,23 @@ def create_and_delete(world: World) -> str:
         world.log(name, f"the topic is created with {show(policy.settings())}")
         api.call("PUT", path, policy.settings(), until=is_applied_everywhere)
         check_audited(world, name, "create-topic", "new", policy)
+        use_and_forget(world, name)
         world.log(name, "the topic is deleted")
         api.call("DELETE", path)
         check_audited(world, name, "delete-topic", "old", policy)
     return "delete-topic"
+
+
+def use_and_forget(world: World, topic: str) -> None:
+    """A stored key prevents the topic's deletion until all its keys are forgotten."""
+    api, path = world.cluster.apis[world.operator], f"/v1/topics/{topic}"
+    world.log(topic, "the topic gets a key")
+    api.call("POST", f"{path}/checks", {"key": f"{world.operator}:only"})
+    refusal = api.send("DELETE", path)
+    actual = refusal | {"is_dated": "used_until" in refusal}
+    require("topic-in-use", [{"code": "topic-in-use", "is_dated": True}], actual)
+    world.log(topic, "the topic's keys are forgotten")
+    api.call("POST", f"{path}/records/forget-all", {"reason": "model"})
 
 
 def check_audited(world: World, topic: str, action: str, side: str, policy: Policy) -> None:

@@ -33,6 +33,7 @@ def list_unfinished(world: World, topic: Topic, group: str | None = None) -> lis
                 states = [state_for_operator(r, topic.policy, world.now) for r in records]
                 expected = [{"state": s} if s in BLOCKING_STATES else NOT_LISTED for s in states]
                 require("unfinished-listed", expected, by_home.get(home, NOT_LISTED))
+            key.note_fence(by_home.get(key.home, {}).get("fence"))
     for key_id in listed.keys() - world.untracked:
         world.untracked.add(key_id)
         with world.checking(Subject(name=" ".join(key_id), home="")):

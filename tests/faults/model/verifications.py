@@ -1,12 +1,14 @@
 """Consumers verify keys in doubt: the rules, the random operations and the scenarios.
 
 A verification is not a grant. Starting one revokes the tokens of the record's grants, and ending
-it gives its token to the record's grant, so that all other operations then use it.
+it gives its token to the record's grant, so that all other operations then use it. The attempt
+that `not_happened` starts is a new grant.
 """
 
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from urllib.parse import quote
 
 from testkit import Json
 
@@ -16,13 +18,18 @@ import key_actions
 import key_endings
 import key_requests
 import records
+import resolutions
 from clock import duration_ms
 from cluster import REGIONS
+from conflicts import check_exclusive
+from grants import Grant
 from keys import Key, Verifier
 from records import LEASE_LOST, Record, Request, Verification
 from refusals import invalid_field
 from report import ViolationError, matches, require, unexpected
+from settle import check_record
 from topics import HOLDING, LEASES_MS, Policy, Topic
+from verification_audit import audit_entry, check_audit
 from world import World
 
 DEFAULT_AFTER_MS = 120_000
@@ -35,6 +42,7 @@ CASES = {
         *["happened", "not-happened", "not-happened-repeated", "exhausted", "extended"],
         *(f"released-{kind}" for kind in RELEASE_KINDS),
         *["after-lease", "after-operator", "after-topic-change", "revoked-token"],
+        *["overruled", "resolved-after-lease", "found-by-owner"],
         *["across-archive", "across-move-begin", "across-move-finish", "across-partition"],
     )
 }
@@ -51,21 +59,20 @@ def lease_end(record: Record, lease_ms: int, now: int) -> int:
     return now + min(lease_ms, record.expires - record.first_seen)
 
 
-def open_verification(record: Record | None) -> Verification | None:
-    """Returns the verification that a token can still end. Its lease may have expired."""
-    last = record.verification if record else None
-    return last if last and last.is_open else None
+def offer(
+    record: Record, request: Request, after_ms: int, fences: tuple[str, str], now: int
+) -> Outcome:
+    """Decides a claim that offers to verify a key in doubt.
 
-
-def offer(record: Record, request: Request, after_ms: int, fence: str, now: int) -> Outcome:
-    """Decides a claim that offers to verify a key in doubt. A new verification gets `fence`."""
-    last = open_verification(record)
+    A new verification gets `fences`: one for its token, and one for the record.
+    """
+    last = record.open_verification
     is_retry = last is not None and last.request == request and now < last.ends
     due = max(record.ends, record.verification.ends if record.verification else 0) + after_ms
     if now < due and not is_retry:
         return {"retry_after_ms": due - now, "claim_token": None, "lease_ms_left": None}, record
     ends = lease_end(record, request.lease_ms or 0, now)
-    current = last if last and is_retry else Verification(fence, request, ends)
+    current = last if last and is_retry else Verification(*fences, request, ends)
     response: Json = {"retry_after_ms": None, "replayed": is_retry, "fence": current.fence}
     response |= {"lease_expires_at": current.ends, "lease_ms_left": current.ends - now}
     response |= {"attempt": record.attempt} | records.describe_previous(record)
@@ -82,7 +89,7 @@ def finish(
         record = replace(record, verification=replace(current, ends=now, is_open=False))
         expiry = {"expires_at": record.expires_at(policy, now)}
         return records.describe_release(record, policy, replayed=False) | expiry, record
-    closed = replace(current, ends=0, is_open=False)
+    closed = replace(current, record_fence=current.fence, ends=0, is_open=False)
     answered = replace(record, verification=closed, released_as=None, is_held_failure=False)
     if action == "complete":
         return records.end(answered, action, body, policy, now)
@@ -96,11 +103,15 @@ def finish(
         record = replace(
             answered.ended(state, policy, now),
             request=replace(current.request, fingerprint=record.request.fingerprint),
+            first_seen=now,
+            owners=frozenset([now]),
             ends=ends,
             attempt=record.attempt + 1,
             note=None,
             replaced=replace(record, replaced=None),
         )
+        # The new attempt has a whole window, even if the topic no longer holds the key.
+        record = replace(record, expires=max(record.expires, now + policy.window_ms))
     response: Json = {"code": None, "state": state, "replayed": False, "lease_expires_at": ends}
     return response | {"expires_at": record.expires_at(policy, now)}, record
 
@@ -160,6 +171,9 @@ def send_claim(world: World, key: Key, request: Request, after_ms: int | None, r
         world.cases["verify:rejected"] += 1
     elif response.get("verdict") == "in_doubt":
         verdict = response | {"claim_token": None}
+        if "claim_token" in response:
+            # This is the token's fence, and not the record's.
+            del verdict["fence"]
         key_requests.check_response(world, key, region, allowed, request, verdict)
         check_offer(
             world, key, request, DEFAULT_AFTER_MS if after_ms is None else after_ms, response
@@ -170,8 +184,10 @@ def send_claim(world: World, key: Key, request: Request, after_ms: int | None, r
 
 def check_offer(world: World, key: Key, request: Request, after_ms: int, response: Json) -> None:
     home, fence = response.get("decided_in", key.home), response["fence"]
+    is_new = response.get("replayed") is False and "claim_token" in response
+    listed_fence = look_up_fence(world, key) if is_new else ""
     options = [
-        (record, *offer(record, request, after_ms, fence, world.now))
+        (record, *offer(record, request, after_ms, (fence, listed_fence), world.now))
         for record in filter(None, key.records[home])
     ]
     found = [(old, new) for old, expected, new in options if matches(expected, response)]
@@ -179,9 +195,9 @@ def check_offer(world: World, key: Key, request: Request, after_ms: int, respons
         raise unexpected("verify-start", [expected for _, expected, _ in options], response)
     key.store(home, (new for _, new in found))
     record = found[0][0]
-    last = open_verification(record)
     if "retry_after_ms" in response:
-        world.cases["verify:busy" if last and world.now < last.ends else "verify:unsettled"] += 1
+        is_busy = record.active_verification(world.now)
+        world.cases["verify:busy" if is_busy else "verify:unsettled"] += 1
         return
     token = response.get("claim_token")
     if not token or home != key.home:
@@ -190,24 +206,35 @@ def check_offer(world: World, key: Key, request: Request, after_ms: int, respons
         require("verify-retry", [{"claim_token": key.verifiers[-1].token}], response)
         world.cases["verify:replayed"] += 1
         return
-    fences = [grant.fence for grant in key.grants.values() if grant.decided_in == home]
-    if any(earlier >= fence for earlier in [*fences, *(v.fence for v in key.verifiers)]):
-        raise ViolationError("fence-order", "a verification has no higher fence")
-    for grant in (key.grants[owner] for owner in record.owners):
-        key.revoked += grant.tokens
-        grant.tokens = []
-    key.verifiers.append(Verifier(request, fence, token, response["key_id"], world.now))
+    if any(earlier >= listed_fence for earlier in [*key.fences, *(v.fence for v in key.verifiers)]):
+        raise ViolationError("fence-order", "a verification gives the record no higher fence")
+    if fence <= listed_fence:
+        raise ViolationError("fence-order", "a verifier's fence is not higher than the record's")
+    key.note_fence(listed_fence)
+    key.revoke_tokens(record)
+    verifier = Verifier(request, fence, listed_fence, token, response["key_id"], world.now)
+    key.verifiers.append(verifier)
     world.cases["verify:started"] += 1
     # A move may have lost the earlier verification, which only the audit log then shows.
     entries = [
         audit_entry(old, expired, "failed", "its lease expired")
-        if (expired := open_verification(old))
+        if (expired := old.open_verification)
         else None
         for old, _ in found
     ]
-    if check_audit(world, key, key.verifiers[-1], entries):
+    if check_audit(world, key, verifier, entries):
         world.cases["verify:replaces-expired"] += 1
     check_listed(world, key)
+
+
+def look_up_fence(world: World, key: Key) -> str:
+    path, body = (
+        f"/v1/topics/{key.topic.name}/records/lookup",
+        {"key": key.name, "group": key.group},
+    )
+    fence = str(world.post(key, key.home, path, body)["home"]["record"]["fence"])
+    key.history[-1] = (world.now, f"{key.home} lookup -> fence={fence}")
+    return fence
 
 
 def send_ending(world: World, key: Key, verifier: Verifier, ending: Ending, region: str) -> None:
@@ -221,7 +248,7 @@ def send_ending(world: World, key: Key, verifier: Verifier, ending: Ending, regi
     if response.get("http_status") == 503:
         return
     owned = [r for r in key.records[key.home] if r and r.is_verified_under(verifier.fence)]
-    if any(map(open_verification, owned)):
+    if any(record.open_verification for record in owned):
         check_ending(world, key, verifier, ending, response)
         return
     if owned:
@@ -231,7 +258,7 @@ def send_ending(world: World, key: Key, verifier: Verifier, ending: Ending, regi
             world.cases["verify:not-happened-repeated"] += 1
     else:
         require("verify-fenced", [LEASE_LOST], response)
-        if any(fence == verifier.fence for _, fence in key.actions):
+        if any(fence == verifier.listed_fence for _, fence in key.actions):
             world.cases["verify:after-operator"] += 1
     check_audit(world, key, verifier, [None])
 
@@ -246,7 +273,7 @@ def check_ending(
     for record in key.records[key.home]:
         if not record or not record.is_verified_under(verifier.fence):
             options.append((LEASE_LOST, record, None))
-        elif current := open_verification(record):
+        elif current := record.open_verification:
             entry = audit_entry(record, current, result_of(ending), ending[1].get("note"))
             options.append((*finish(record, current, ending, policy, now), entry))
             # The janitor may have removed it.
@@ -257,13 +284,11 @@ def check_ending(
     if not found:
         raise unexpected("verify-end", [expected for expected, _, _ in options], response)
     entry = check_audit(world, key, verifier, [entry for _, entry in found])
-    before = next(
-        record for record in key.records[key.home] if record and open_verification(record)
-    )
+    before = next(record for record in key.records[key.home] if record and record.open_verification)
     key.store(key.home, (record for record, expected in found if expected == entry))
     after = key.records[key.home][0]
     if after and entry:
-        hand_over(key, verifier, before, after)
+        hand_over(world, key, verifier, before, after)
     if after and (entry or "code" not in response) and not response.get("replayed"):
         count_ending(world, key, verifier, before, ending, response)
     check_listed(world, key)
@@ -276,10 +301,16 @@ def result_of(ending: Ending) -> str | None:
     return "not-happened" if body.get("not_happened") else results.get(action)
 
 
-def hand_over(key: Key, verifier: Verifier, before: Record, after: Record) -> None:
-    """Lets the record's grant continue under the token of the verification that has ended."""
+def hand_over(world: World, key: Key, verifier: Verifier, before: Record, after: Record) -> None:
+    """Gives the token of the verification that has ended to the record's grant, or to a new one."""
+    if after.attempt != before.attempt:
+        key.update_grants(replace(before, state="released", ends=world.now), before.owners)
+        grant = Grant(key.home, verifier.fence, after, after.request, lease_end=after.ends)
+        world.audit.fences.add((grant.decided_in, grant.fence))
+        check_exclusive(key, grant)
+        key.add_grant(grant)
     key.grants[after.first_seen].tokens.append(verifier.token)
-    if (after.state, after.attempt) != (before.state, before.attempt):
+    if after.attempt == before.attempt and after.state != before.state:
         for grant in (key.grants[owner] for owner in after.owners):
             grant.record = replace(grant.record, attempt=after.attempt, expires=after.expires)
         key.update_grants(after, after.owners)
@@ -304,33 +335,6 @@ def send_revoked(world: World, key: Key, token: str, ending: Ending) -> None:
     response = world.post(key, world.operator, path, request, note="with a revoked token")
     require("verify-fenced", [LEASE_LOST], response)
     world.cases["verify:revoked-token"] += 1
-
-
-def audit_entry(
-    record: Record, verification: Verification, result: str | None, note: str | None
-) -> Json | None:
-    entry = {"action": f"verify-{result}", "attempt": record.attempt, "note": note}
-    return entry | {"owner": verification.request.owner} if result else None
-
-
-def check_audit(
-    world: World, key: Key, verifier: Verifier, allowed: list[Json | None]
-) -> Json | None:
-    """Requires the record's earlier entries and one of the allowed new ones, which it returns."""
-    path = f"/v1/audit?limit=1000&topic={key.topic.name}&record={verifier.key_id}"
-    listed = world.cluster.apis[world.operator].list(path, "entries")
-    entries = [entry for entry in listed if entry["action"].startswith("verify-")]
-    place = {"at": world.now, "home_region": key.home, "group": key.group}
-    earlier = key.audited.setdefault(verifier.key_id, [])
-    for entry in allowed:
-        expected = [entry | place, *earlier] if entry else earlier
-        if len(expected) == len(entries) and all(map(matches, expected, entries, strict=True)):
-            if entry:
-                # Forgetting the key erases the other fields.
-                earlier.insert(0, place | {name: entry[name] for name in ("action", "attempt")})
-            return entry
-    detail = f"expected one of {allowed} before {earlier}\nactual: {entries}"
-    raise ViolationError("verify-audit", "wrong audit entries", detail)
 
 
 def check_listed(world: World, key: Key) -> None:
@@ -367,7 +371,7 @@ class Script:
         return self._run(release)
 
     def verify(self, after_ms: int | None = 0) -> Script:
-        request = Request(f"v{self._world.now}", LEASES_MS[0], owner=f"v{self._world.now}")
+        request = Request(f"v{self._world.now}", LEASES_MS[0], owner=f"É{self._world.now}")
         return self._run(
             partial(send_claim, request=request, after_ms=after_ms, region=self._key.home)
         )
@@ -391,12 +395,43 @@ class Script:
     def use_revoked_token(self) -> Script:
         return self._run(lambda world, key: send_revoked(world, key, key.revoked[-1], HAPPENED))
 
-    def resolve(self) -> Script:
-        def resolve(world: World, key: Key) -> None:
-            fields = {"as": "failed", "fence": key.verifiers[-1].fence}
-            key_actions.send_twice(world, key, "resolve", fields, key_actions.check_ending)
+    def find_by_owner(self) -> Script:
+        """Filters the list by the latest verifier. The filter ignores the case of any letter."""
 
-        return self._run(resolve)
+        def find(world: World, key: Key) -> None:
+            owner = quote(str(key.verifiers[-1].request.owner).lower())
+            path = f"/v1/claims?topic={key.topic.name}&owner={owner}"
+            found = [c["key"] for c in world.cluster.apis[world.operator].list(path, "claims")]
+            require("verify-owner", [{"keys": [key.name]}], {"keys": found})
+            world.cases["verify:found-by-owner"] += 1
+
+        return self._run(find)
+
+    def operate(self, action: str, fields: Json, *, is_fenced: bool = True) -> Script:
+        """Sends an operator's command with the current fence, or with none."""
+
+        def send(world: World, key: Key) -> None:
+            current = check_record(world, key, "record")
+            fence = {"fence": current if is_fenced else None}
+            key_actions.send_twice(world, key, action, fields | fence, current)
+
+        return self._run(send)
+
+    def resolve_in_batch(self, *, is_fenced: bool = True, is_dry: bool = False) -> Script:
+        def send(world: World, key: Key) -> None:
+            item = resolutions.item(key, max(key.fences) if is_fenced else None)
+            resolutions.send(world, {key: item}, "retry", is_dry=is_dry)
+
+        return self._run(send)
+
+    def use_old_fences(self) -> Script:
+        """Sends each command with the fence of each earlier attempt and its verifications."""
+
+        def send(world: World, key: Key) -> None:
+            for fence in list(filter(key.has_outlived, key.fences)):
+                resolutions.send_every_command(world, key, fence)
+
+        return self._run(send)
 
     def _run(self, step: Callable[[World, Key], object]) -> Script:
         world, key = self._world, self._key
@@ -427,14 +462,29 @@ def meet_endings(world: World) -> None:
     for kind in RELEASE_KINDS:
         script.verify().retry().verify().end(EXTEND, ("release", {"kind": kind}), NOT_HAPPENED)
     script.verify().end(NOT_HAPPENED, NOT_HAPPENED, FAILED).verify().end(HAPPENED, HAPPENED)
-    verifying(world, topic, home).resolve().end(NOT_HAPPENED, HAPPENED)
+    meet_operators(world, topic, home)
+    overdue = verifying(world, topic, home)
     crashed_worker = running(world, topic, home)
     crashed, slow = verifying(world, topic, home), verifying(world, topic, home)
     admin.advance_clock(world)
     crashed_worker.verify().use_revoked_token().end(FAILED).verify()
     crashed_worker.end(NOT_HAPPENED, ("release", {"kind": "not_started"})).verify().end(HAPPENED)
     crashed.verify().end(HAPPENED)
+    overdue.resolve_in_batch(is_dry=True).resolve_in_batch().end(NOT_HAPPENED)
     slow.end(NOT_HAPPENED).retry().end(HAPPENED)
+
+
+def meet_operators(world: World, topic: Topic, home: str) -> None:
+    """Operators act during a verification, and on the attempts before and after one."""
+    failed, forced = {"as": "failed"}, {"force": True}
+    script = verifying(world, topic, home).end(NOT_HAPPENED, FAILED).use_old_fences()
+    script.operate("resolve", failed, is_fenced=False).resolve_in_batch(is_fenced=False)
+    script.operate("forget", forced, is_fenced=False).operate("forget", forced)
+    script = running(world, topic, home).operate("force-release", {}, is_fenced=False)
+    script.use_revoked_token().verify().find_by_owner().resolve_in_batch()
+    script.operate("resolve", failed).operate("resolve", failed | forced)
+    script.end(NOT_HAPPENED, HAPPENED)
+    running(world, topic, home).fail().operate("resolve", {"as": "succeeded"}, is_fenced=False)
 
 
 def across(card: Callable[[World], str], world: World) -> str:

@@ -10,6 +10,7 @@ import batches
 import bulk_forgets
 import event_batches
 import event_requests
+import fences
 import holds
 import key_actions
 import key_endings
@@ -71,6 +72,7 @@ CASES = {
     *archives.CASES,
     *bulk_forgets.CASES,
     *event_batches.CASES,
+    *fences.CASES,
     *key_actions.CASES,
     *resolutions.CASES,
     *topic_changes.CASES,
