@@ -41,7 +41,7 @@ check_types tests/clients/survival survival
 check_types tests/clients/payments payments
 check_types infra/grafana build.py
 for each in infra/manual infra/release tests/upgrade tests/clients/jvm tests/deploy/load-balancers \
-    tests/faults/model tests/faults/operator tests/clients/recipes; do
+    tests/faults/model tests/faults/held_race tests/faults/operator tests/clients/recipes; do
     check_types "$each" .
 done
 exit "$status"

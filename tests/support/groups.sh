@@ -14,7 +14,7 @@ print_group() {
 
     # Some of their tests depend on real timeouts, so no other suite runs beside them.
     server) echo rust rust-slow console ;;
-    ci-concurrent) echo conformance model java-client go typescript last-release jvm-unit ;;
+    ci-concurrent) echo conformance model java-client go typescript last-release jvm-unit held-race ;;
 
     extended-concurrent)
         echo python-client spring-differential spring payments relay dist recipes brokers python-versions spring-traced operator manual

@@ -16,6 +16,7 @@ look_up() {
     rust) minutes=45 command='sh tests/server/run.sh quick' ;;
     rust-slow) minutes=60 command='sh tests/server/run.sh slow' ;;
     model) minutes=60 command='sh tests/faults/model/run.sh' ;;
+    held-race) minutes=10 command='sh tests/faults/held_race/run.sh' ;;
     operator) minutes=90 command='sh tests/faults/operator/run.sh' ;;
     openapi) minutes=10 tools=openapi command='sh tests/deploy/openapi/run.sh' ;;
     python-client) minutes=30 tools=clients command='sh tests/clients/python/run.sh' ;;
