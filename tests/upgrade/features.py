@@ -197,8 +197,9 @@ def inbox_keys(rec: Recording) -> None:
     """Consumers compare their inbox rows with a claim's `key_id` and the time of a forget."""
     rec.topic("inbox")
     body = {"key": "eu:forgotten"}
-    key_id = pick(rec.claim("inbox", body), "key_id")
-    rec.operate("inbox", "records/forget", force=True, **body)
+    claim = rec.claim("inbox", body)
+    key_id = pick(claim, "key_id")
+    rec.operate("inbox", "records/forget", force=True, fence=claim["fence"], **body)
     path, keys = "/v1/topics/inbox/records/last-forgotten", {"keys": [body["key"], "eu:unknown"]}
     times = rec.post(path, keys)
     for steps in (rec.migrated, rec.imported):

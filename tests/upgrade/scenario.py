@@ -142,8 +142,9 @@ def ended_claims(rec: Recording) -> None:
         rec.migrated.claim(f"{name} claim", "payments", body, "first", attempt=2, previous=previous)
         expect_lease_lost(rec, f"token of a {name} claim", claim)
 
-    claim = rec.claim("payments", {"key": "eu:forgotten-claim"})
-    rec.operate("payments", "records/forget", key="eu:forgotten-claim", force=True)
+    body = {"key": "eu:forgotten-claim"}
+    claim = rec.claim("payments", body)
+    rec.operate("payments", "records/forget", force=True, fence=claim["fence"], **body)
     expect_lease_lost(rec, "token of a forgotten claim", claim)
 
     rec.check("payments", {"key": "eu:expired", "window_ms": 1000})

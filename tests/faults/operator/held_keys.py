@@ -53,9 +53,13 @@ def forget_listed(world: World) -> None:
 
     topic.dedup(finished, APPLIED, *lines(done, "forgotten"))
     topic.dedup(finished, FAILURE, "none of the keys has a record")
+    # A file of plain keys names no attempts.
+    topic.dedup_twice(f"{mixed} --force", FAILURE, "--fence", *refused)
     topic.expect(forced, "in_doubt")
-    topic.dedup(f"{mixed} --force", APPLIED, *lines(done, "no record"), *lines(forced, "forgotten"))
-    topic.dedup(f"{mixed} --force", FAILURE, "none of the keys has a record")
+    for key in forced:
+        command = topic.keys_command("forget", f"--force --fence {topic.claim(key)['fence']} {key}")
+        topic.dedup(command, APPLIED, f"{key}: forgotten")
+        topic.dedup(command, APPLIED, f"{key}: already forgotten")
     topic.expect(done + forced, "first")
 
     # The replay has begun, so a late repetition would let its keys run twice.
@@ -149,17 +153,18 @@ def reshard_held(world: World) -> None:
         resolve = topic.keys_command("resolve", f"--as succeeded {key}")
         topic.dedup(resolve, SUCCESS, f"{key}: resolved attempt 1")
         topic.dedup(resolve, FAILURE, "no unfinished record")
-    resolve = topic.keys_command("resolve", f"--as retry --file {topic.write('held.txt', batch)}")
-    topic.dedup(resolve, SUCCESS, *lines(batch, "resolved (in_doubt)"))
-    topic.dedup(resolve, SUCCESS, *lines(batch, "not held (released)"))
+    resolve = topic.keys_command("resolve", f"--file {topic.write('held.txt', batch)} --as")
+    topic.dedup_twice(f"{resolve} retry", FAILURE, *lines(batch, "failed: it names no attempt"))
+    topic.dedup(f"{resolve} succeeded", SUCCESS, *lines(batch, "resolved (in_doubt)"))
+    topic.dedup(f"{resolve} succeeded", SUCCESS, *lines(batch, "not held (done)"))
 
     listed = topic.list_held()
     header, *rows = (line.split() for line in listed.splitlines())
     records = sorted({row[header.index("RECORD")] for row in rows})
     require(len(records) == len(listed_only), "the list must have exactly the unresolved keys")
-    resolve = topic.keys_command("resolve", "--as failed --file -")
+    resolve = topic.keys_command("resolve", "--as retry --file -")
     topic.dedup(resolve, SUCCESS, *lines(records, "resolved (in_doubt)"), stdin=listed)
     topic.dedup(resolve, SUCCESS, *lines(records, "already resolved"), stdin=listed)
     expect_none_held(topic)
-    topic.expect(single + listed_only, "duplicate")
-    topic.expect(batch, "first")
+    topic.expect(single + batch, "duplicate")
+    topic.expect(listed_only, "first")
