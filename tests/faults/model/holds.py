@@ -5,7 +5,7 @@ from dataclasses import replace
 import admin
 import key_requests
 import refusals
-import verifications
+import verification_scripts
 from bulk_forgets import forget_times
 from cluster import REGIONS
 from key_endings import send_ending
@@ -72,7 +72,7 @@ def send_stale_fence(world: World, key: Key) -> None:
     for kind in "no_effect", "failed":
         claim(world, key, key.home)
         release(world, key, kind)
-    verifications.Script(world, key).use_old_fences()
+    verification_scripts.Script(world, key).use_old_fences()
 
 
 def free_held_keys(world: World) -> str:
@@ -90,13 +90,13 @@ def free_held_keys(world: World) -> str:
         release(world, key, kind)
     settle(world)
     forget_times(world, topic, None, range(began, world.now))
-    verifications.verifying(world, topic, home).end(NOT_HAPPENED, NOT_HAPPENED).verify()
-    raised, freed, taken = (verifications.verifying(world, topic, home) for _ in range(3))
+    verification_scripts.verifying(world, topic, home).end(NOT_HAPPENED, NOT_HAPPENED).verify()
+    raised, freed, taken = (verification_scripts.verifying(world, topic, home) for _ in range(3))
     change_to(world, topic, replace(strict, max_attempts=2))
     raised.end(NOT_HAPPENED, HAPPENED)
     send_stale_fence(world, new_key(world, home))
     change_to(world, topic, replace(strict, on_failure="retry", max_attempts=0))
     freed.verify().end(NOT_HAPPENED, HAPPENED)
     taken.take_over().end(NOT_HAPPENED)
-    verifications.meet_endings(world)
+    verification_scripts.meet_endings(world)
     return "free-held-keys"

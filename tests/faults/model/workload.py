@@ -19,6 +19,7 @@ import refusals
 import resolutions
 import topic_changes
 import unknown_outcomes
+import verification_scripts
 import verifications
 from entities import Entity
 from keys import Key
@@ -96,7 +97,7 @@ def deal(random: Random) -> Iterator[Callable[[World], str]]:
     """Deals the slow operations from a shuffled deck, so that even a short run has all of them."""
     move = Move()
     partition, archive, begin, finish = (
-        partial(verifications.across, card)
+        partial(verification_scripts.across, card)
         for card in (holds.partition_or_recover, admin.archive, move.begin, move.finish)
     )
     deck: list[Callable[[World], str]] = [
