@@ -114,7 +114,7 @@ func (d decider) firstFields(r *record, isReplay bool, leaseMS, now int64) objec
 }
 
 func (d decider) tokenFields(r *record) object {
-	return object{"claim_token": r.keyID + "." + r.fence, "fence": r.fence, "key_id": r.keyID, "generation": d.generation}
+	return object{"claim_token": r.keyID + "." + r.tokenFence(), "fence": r.tokenFence(), "key_id": r.keyID, "generation": d.generation}
 }
 
 func (d decider) duplicateFields(r *record) object {

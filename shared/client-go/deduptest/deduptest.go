@@ -94,15 +94,24 @@ type ResolveOption struct{ fields object }
 // WithFence limits a resolution to the attempt with this fence. Repeating it then changes nothing.
 func WithFence(fence string) ResolveOption { return ResolveOption{object{"fence": fence}} }
 
-// WithForce resolves a key even if its lease is active.
+// WithForce resolves a key even if the lease of its owner or verifier is active.
 func WithForce() ResolveOption { return ResolveOption{object{"force": true}} }
+
+// WithResult stores JSON text, such as `{"charge":"ch_1"}` or `null`, as the value that duplicates receive.
+func WithResult(jsonText string) ResolveOption {
+	return ResolveOption{object{"result": object{"media_type": "application/json", "body": jsonText}}}
+}
 
 // Resolve resolves an unfinished key as "retry", "succeeded" or "failed", as an operator does with
 // `dedup keys resolve`. It ends the test if there is no such key, or if its lease is active.
-// An empty group is the default group.
+// It acts on the key's current attempt, unless [WithFence] names one. An empty group is the default group.
 func (d *InMemoryDedup) Resolve(topic, group, key, outcome string, options ...ResolveOption) {
 	d.t.Helper()
-	body := object{"key": key, "as": outcome, "reason": "resolved by a test"}.addTexts(texts{"group": group})
+	body := object{"key": key}.addTexts(texts{"group": group})
+	found, _ := d.engine.handle(context.Background(), http.MethodPost, "/v1/topics/"+topic+"/records/lookup", encode(body))
+	home, _ := found["home"].(object)
+	current, _ := home["record"].(object)
+	body.add(object{"as": outcome, "reason": "resolved by a test", "fence": current["fence"]})
 	for _, option := range options {
 		body.add(option.fields)
 	}

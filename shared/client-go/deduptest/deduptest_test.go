@@ -99,6 +99,13 @@ func TestOperatorResolvesAHeldKey(t *testing.T) {
 	equal(t, must(once(service.Client, attempt)), 1)
 }
 
+func TestResolveStoresAResult(t *testing.T) {
+	service := deduptest.New(t)
+	service.Request("POST", "/v1/topics/orders/claims", map[string]any{"key": "a"})
+	service.Resolve("orders", "", "a", "succeeded", deduptest.WithForce(), deduptest.WithResult("7"))
+	equal(t, must(once(service.Client, attempt)), 7)
+}
+
 func TestResolveTakesAFenceAndForce(t *testing.T) {
 	test := &recordedTest{TB: t}
 	service := deduptest.New(test)

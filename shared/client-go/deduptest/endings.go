@@ -29,9 +29,12 @@ func (e *engine) end(operation string, body any, now int64) (answer object, p *p
 	}
 	isRunning := r.state == inProgress || r.isVerifying()
 	isRepeat := (r.state == done && operation == "complete") || (r.state != done && operation == "release")
-	switch {
-	case r.fence != fence || !(isRunning || isRepeat):
+	switch isOwner := r.tokenFence() == fence; {
+	case !isOwner || !(isRunning || isRepeat):
 		more := object{"state": r.state, "attempt": r.attempt, "fence": r.fence}
+		if isOwner {
+			more["fence"] = fence
+		}
 		return nil, conflict("lease-lost", "the claim has ended, or another worker has taken over", more)
 	case operation == "release":
 		answer = t.release(r, request, now)
@@ -77,6 +80,7 @@ func conflict(code, detail string, more object) *problem {
 func (t *topic) complete(r *record, request object, result *result, now int64) (object, *problem) {
 	failed := request["outcome"] == "failed"
 	if r.state != done {
+		r.fence = r.tokenFence()
 		t.finish(r, failed, result, now)
 		r.inboxReceipt = strings.ToLower(request.text("inbox_receipt"))
 	} else if r.failed != failed || !reflect.DeepEqual(r.result, result) {

@@ -26,6 +26,10 @@ func (t *topic) lookUp(body any, now int64) (object, *problem) {
 		if r.result != nil && !r.result.isTooLarge {
 			details["result"] = r.result.body
 		}
+		if v := r.verification; r.hasActiveVerifier(now) {
+			lease := object{"caller": "anonymous", "lease_expires_at": timeText(v.ends), "lease_ms_left": v.ends - now}
+			details["verification"] = lease.addTexts(texts{"owner": v.owner})
+		}
 		home["record"] = details.addTexts(texts{"owner": r.owner, "note": r.note})
 	}
 	return object{"key": at.key, "group": at.group, "home_region": place, "served_by": place, "caches": []any{}, "home": home}, nil
@@ -103,6 +107,8 @@ func (t *topic) override(request object, result *result, now int64) (object, *pr
 	}
 	if action == "retry" {
 		r.attempt = 0
+	} else if action == "" && t.onFailure == "hold" {
+		r.state = inDoubt
 	}
 	answer["state"] = r.state
 	t.applied[operatorAction{at, action, r.fence}] = answer
@@ -115,6 +121,7 @@ func (t *topic) checkEndable(r *record, request object, now int64) *problem {
 	if verdict != firstNew {
 		state = r.state
 	}
+	needsFence := request["as"] == "retry" || request["as"] == "failed"
 	switch {
 	case state != inProgress && state != inDoubt && (state != released || !isResolve):
 		detail := "this key has no claim that the call could end"
@@ -125,6 +132,12 @@ func (t *topic) checkEndable(r *record, request object, now int64) *problem {
 	case isResolve && verdict == inProgress && request["force"] != true:
 		detail := "the key's lease is active, so its work may still be running; wait for it, or stop its owner and set force"
 		return conflict("unfinished-claims", detail, object{"state": verdict})
+	case isResolve && r.hasActiveVerifier(now) && request["force"] != true:
+		detail := "a consumer is verifying the key, and its lease is active; wait for its result, or stop it and set force"
+		return conflict("unfinished-claims", detail, object{"state": inDoubt, "verifying": true})
+	case needsFence && !request.has("fence") && (verdict == inProgress || verdict == inDoubt || verdict == "exhausted"):
+		detail := "the key is held or running; look it up, check that attempt's work, and set fence"
+		return conflict("fence-required", detail, object{"pointer": "/fence"})
 	case !isResolve && verdict == inDoubt:
 		detail := "the key is in doubt; find out whether its work was done, and resolve it"
 		return conflict("unfinished-claims", detail, object{"state": verdict})

@@ -26,6 +26,15 @@ func (t *topic) put(body any, query string, now int64) (object, *problem) {
 		detail := `the topic has on_failure "hold", which this update omits; set on_failure to "hold" or "retry"`
 		return nil, conflict("hold-omitted", detail, object{"pointer": "/on_failure"})
 	}
+	if t.onFailure == "hold" && given["mode"] == "observe" {
+		detail := `the topic has on_failure "hold", and in observe mode its completed and running work would run again`
+		return nil, conflict("hold-enforced", detail, object{"pointer": "/mode"})
+	}
+	for name, value := range fixedSettings {
+		if given.has(name) && given[name] != value {
+			return nil, unsupported(fmt.Sprintf("the policy %s: %v", name, given[name]))
+		}
+	}
 	answer := object{"homes": object{place: "applied"}}
 	if doubtful, exhausted := t.countFreed(next, now); doubtful+exhausted > 0 {
 		answer["unfinished"] = object{inProgress: 0, inDoubt: doubtful, "exhausted": exhausted}
@@ -69,11 +78,6 @@ func parsePolicy(body any) (given object, next policy, p *problem) {
 	}
 	if given, p = parse(body, []string{"window_ms"}, optional...); p != nil {
 		return nil, next, p
-	}
-	for name, value := range fixedSettings {
-		if given.has(name) && given[name] != value {
-			return nil, next, unsupported(fmt.Sprintf("the policy %s: %v", name, given[name]))
-		}
 	}
 	if given.has("default_region") && given.has("pinned_region") {
 		return nil, next, invalid("/pinned_region", "cannot be combined with default_region; set one of them")

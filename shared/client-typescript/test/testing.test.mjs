@@ -123,6 +123,15 @@ test('resolve frees a held key of the given group', async () => {
   assert.equal((await deliver(attempt)).value, 1);
 });
 
+test('resolve stores a result', async () => {
+  for (const result of [{ a: 1 }, null, undefined, 'paid']) {
+    const dedup = new InMemoryDedup();
+    await dedup.request('POST', '/v1/topics/t/claims', { key: 'a' });
+    await dedup.resolve('t', 'a', 'succeeded', { force: true, result });
+    assert.deepEqual((await dedup.client.processOnce('t', 'a', never, REQUIRED)).value, result);
+  }
+});
+
 test('resolve takes a fence and force', async () => {
   const dedup = new InMemoryDedup();
   const claim = async () => (await dedup.request('POST', '/v1/topics/t/claims', { key: 'a' })).body;

@@ -4,7 +4,7 @@ import random
 
 from testkit import Json
 
-from transcripts import START, TICK, Call, Fence, Sequence, Ticks, Token
+from transcripts import START, TICK, Call, Fence, SeenFence, Sequence, Ticks, Token
 
 SHORT = Ticks(1)
 HOLD = {"on_failure": "hold"}
@@ -40,6 +40,10 @@ def lookup(key: str = "k", **fields: object) -> Call:
 
 def resolve(action: str, key: str = "k", **fields: object) -> Call:
     return Call("records/resolve", {"key": key, "as": action, "reason": "checked", **fields})
+
+
+def look_up_and_resolve(action: str, key: str = "k", **fields: object) -> list[Call]:
+    return [lookup(key), resolve(action, key, fence=SeenFence(), **fields)]
 
 
 def force_release(key: str = "k", **fields: object) -> Call:
@@ -119,8 +123,8 @@ SEQUENCES = {
     "hold-lapses": Sequence([
         claim("safe"), release(kind="no_effect"), claim("safe"), claim(lease_ms=SHORT, owner="a", fingerprint="a"),
         claim("slow", lease_ms=SHORT), claim("revived", lease_ms=SHORT), TICK, claim(), claim(fingerprint="b"), check(), lookup(),
-        extend(lease_ms=SHORT), claim("revived"), TICK, claim(), complete(1), claim("slow"), resolve("retry"), claim(),
-        force_release("revived"), claim("revived"), resolve("retry", "revived"), claim("revived"),
+        extend(lease_ms=SHORT), claim("revived"), TICK, claim(), complete(1), claim("slow"), *look_up_and_resolve("retry"), claim(),
+        force_release("revived"), claim("revived"), *look_up_and_resolve("retry", "revived"), claim("revived"),
     ], HOLD | {"window_ms": Ticks(2)}),
     "held-keys-get-a-new-window": Sequence([
         claim("longer", window_ms=Ticks(4)), claim("shorter", window_ms=SHORT), claim("forever", window_ms="forever"), claim("released"),
@@ -139,23 +143,60 @@ SEQUENCES = {
         release(kind="not_started"), verify(), extend(not_happened=True), release(), verify(), complete(result=RESULT),
         complete(result=RESULT), verify(),
         claim("last"), release(), verify("last"), extend(not_happened=True), release(), verify("last"), extend(not_happened=True),
-        verify("last"), claim("operator"), release(), verify("operator"), resolve("retry", "operator"), extend(not_happened=True),
-        verify("operator"), batch(verify("new")), verify(verify=False), verify(verify_after_ms=86_400_001),
+        verify("last"), claim("operator"), release(), verify("operator"), *look_up_and_resolve("retry", "operator", force=True),
+        extend(not_happened=True), verify("operator"), batch(verify("new")), verify(verify=False), verify(verify_after_ms=86_400_001),
     ], HOLD | {"max_attempts": 2}),
     "verifications-after-a-lapse": Sequence([
         claim(lease_ms=SHORT), TICK, verify(verify_after_ms=Ticks(3)), TICK, verify(verify_after_ms=SHORT, lease_ms=SHORT), complete(1),
         TICK, verify(), extend(1, not_happened=True), release(), verify(), complete(), claim(),
     ], HOLD | {"window_ms": Ticks(2)}),
+    "a-fence-names-one-attempt": Sequence([
+        claim(), release(), verify(request_id="r"), lookup(), verify(request_id="r"), claim(), complete(1), extend(not_happened=True),
+        lookup(), release(), resolve("retry", fence=SeenFence(1)), verify(), release(), release(), complete(), extend(), lookup(),
+        resolve("retry", fence=Fence()), verify(), lookup(), complete(), lookup(), claim(),
+        claim("last"), release(), verify("last"), extend(not_happened=True), release(), verify("last"), lookup("last"),
+        extend(not_happened=True), release(), resolve("retry", "last", fence=SeenFence()), lookup("last"),
+    ], HOLD | {"max_attempts": 2}),
+    "the-attempt-after-a-verification-starts-anew": Sequence([
+        claim(), release(), claim("longer", window_ms=Ticks(5)), release(), claim("shorter", window_ms=SHORT), release(),
+        claim("forever", window_ms="forever"), release(), TICK,
+        *(call for key in ["k", "longer", "shorter", "forever"] for call in [
+            verify(key), extend(not_happened=True, lease_ms=Ticks(4)), lookup(key), extend(lease_ms=Ticks(9)),
+        ]),
+        release(kind="not_started"), lookup("forever"), verify("forever"), extend(not_happened=True), release(), TICK, verify("forever"),
+        extend(not_happened=True), lookup("forever"),
+    ], HOLD | {"window_ms": Ticks(3), "lease_ms": SHORT, "max_attempts": 2}),
+    "operators-see-a-verification": Sequence([
+        claim(owner="a"), release(), verify(owner="b"), lookup(), resolve("retry"), resolve("succeeded"), resolve("retry", fence=Fence()),
+        resolve("retry", fence=SeenFence()), force_release(), resolve("retry", force=True), release(), lookup(), verify(), lookup(),
+        resolve("succeeded", force=True), complete(), lookup(), claim("slow"), release(), verify("slow", lease_ms=SHORT), TICK,
+        *look_up_and_resolve("failed", "slow"), complete(),
+    ], HOLD),
+    "freeing-a-held-key-needs-its-fence": Sequence([
+        claim(), resolve("retry"), resolve("retry", force=True), resolve("failed", force=True), release(), resolve("retry"),
+        resolve("failed"), resolve("retry", fence=Fence()), resolve("retry"), claim(), release(kind="no_effect"), resolve("retry"),
+        resolve("failed", force=True), claim(), resolve("succeeded"), claim("running"), resolve("succeeded", "running", force=True),
+    ], HOLD | {"max_attempts": 1}),
+    "force-release-on-a-hold-topic": Sequence([
+        claim(owner="a"), extend(note="n"), force_release(fence=Fence()), force_release(fence=Fence()), lookup(), claim(), complete(),
+        release(), force_release(), resolve("retry", fence=Fence()), claim("other"), force_release("other"), TICK, verify(),
+        extend(not_happened=True), force_release(), lookup(), claim("other"), *look_up_and_resolve("retry", "other"), claim("other"),
+    ], HOLD | {"window_ms": SHORT}),
+    "a-hold-topic-keeps-enforcing": Sequence([
+        change(mode="observe"), change(on_failure="hold", mode="observe"), change(on_failure="retry", mode="observe"), claim(), release(),
+        change(1, on_failure="retry", mode="observe"), claim(), GET,
+    ], HOLD),
     "verify-needs-a-hold": Sequence([verify(), claim()]),
     "max-attempts": Sequence([
         claim(), release(), claim(), release(kind="not_started"), claim(owner="a"), release(note="last"), claim(), check(), lookup(),
-        resolve("retry"), lookup(), claim(), claim("crash"), release(), claim("crash", lease_ms=SHORT, window_ms=Ticks(2)), TICK,
-        claim("crash"), lookup("crash"), TICK, claim("crash"),
+        resolve("retry", fence=SeenFence()), lookup(), claim(), claim("crash"), release(),
+        claim("crash", lease_ms=SHORT, window_ms=Ticks(2)), TICK, claim("crash"), lookup("crash"), TICK, claim("crash"),
     ], {"max_attempts": 2}),
     "operators": Sequence([
         resolve("retry"), force_release(), claim(owner="a"), extend(note="n"), force_release(), complete(), force_release(), claim(),
-        resolve("failed"), resolve("failed", force=False), resolve("failed", force=True), release(), claim(), resolve("retry"),
-        force_release(), claim("g", group="g"), resolve("succeeded", "g"), resolve("retry", "g", group="g", result=RESULT),
+        resolve("failed"), resolve("failed", force=False), resolve("failed", fence=Fence(), force=True), release(), claim(),
+        resolve("retry"), force_release(), claim("g", group="g"), resolve("succeeded", "g"),
+        resolve("retry", "g", group="g", result=RESULT),
         resolve("succeeded", "g", group="g", result={"body": "x" * 70_000}, force=True), claim("g", group="g"),
     ]),
     "resolve-sent-twice": Sequence([
@@ -173,7 +214,7 @@ SEQUENCES = {
     "only-resolve-frees-a-held-key": Sequence([
         claim("running"), force_release("running"), claim(), release(), force_release(), force_release(fence=Fence()),
         force_release(fence=Fence(1)), claim(), claim("crash", lease_ms=SHORT), resolve("retry", "crash"), TICK, force_release("crash"),
-        resolve("retry", "crash"), claim("crash"),
+        resolve("retry", "crash", fence=Fence()), claim("crash"),
     ], HOLD),
     "an-expired-lease-needs-no-force": Sequence([
         claim(lease_ms=SHORT), claim("other", lease_ms=SHORT), TICK, resolve("succeeded"), force_release("other"), claim(), claim("other"),
@@ -269,7 +310,7 @@ def random_sequence(seed: int) -> Sequence:
     def any_release() -> Call:
         return release(pick([0, 0, 1, 2]), **some(kind=[None, "no_effect", "not_started"], note=[None, "n", "m"]))
 
-    fences = [None, None, Fence(), Fence(1)]
+    fences = [None, None, Fence(), Fence(1), SeenFence()]
     calls = [
         *[any_claim] * 6,
         *[any_release] * 4,
@@ -282,6 +323,8 @@ def random_sequence(seed: int) -> Sequence:
         lambda: resolve(pick(["retry", "retry", "failed"]), pick("ab"), **some(fence=fences, force=[None, True])),
         lambda: force_release(pick("ab"), **some(fence=fences)),
     ]
+    if seed % 2:
+        calls += [lambda: verify(pick("ab"), **some(owner=[None, "v"], lease_ms=[None, SHORT])), lambda: extend(not_happened=True)] * 2
     steps = [step for _ in range(4) for step in [*(pick(calls)() for _ in range(12)), TICK]][:-1]
     policy = [{}, HOLD][seed % 2] | some(max_attempts=[None, 2], window_ms=[SHORT, Ticks(3)], lease_ms=[Ticks(2)])
     return Sequence(steps, policy)

@@ -26,6 +26,7 @@ UNSUPPORTED = {
     "consistency": ("PUT", "/v1/topics/t", {"window_ms": 1000, "consistency": "eventual"}),
     "keep_results_ms": ("PUT", "/v1/topics/t", {"window_ms": 1000, "keep_results_ms": 0}),
     "dry_run": ("PUT", "/v1/topics/t?dry_run=true", {"window_ms": 1000}),
+    "stop_enforcing": ("PUT", "/v1/topics/t?stop_enforcing=true", {"window_ms": 1000}),
     "has keys": ("PUT", "/v1/topics/used", {"window_ms": 1000}),
 }
 

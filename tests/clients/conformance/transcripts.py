@@ -25,7 +25,7 @@ REAL_TICKS_MS = 2000, 4000, 8000, 16_000, 32_000
 STARTING = threading.Lock()
 # These describe the deployment, or are prose.
 IGNORED = {"tier", "home_region", "served_by", "caches", "segment", "homes", "pinned_region", "changes", "legacy_topic"}
-PROBLEM_FIELDS = {"status", "code", "pointer", "state", "attempt", "fence", "outcome", "retry_without", "unfinished"}
+PROBLEM_FIELDS = {"status", "code", "pointer", "state", "attempt", "fence", "outcome", "retry_without", "unfinished", "verifying"}
 OPAQUE = {"claim_token", "key_id", "fence", "generation", "request_id"}
 TICK = "tick"
 # In a request, the time at which the sequence started.
@@ -49,6 +49,13 @@ class Token:
 @dataclass(frozen=True)
 class Fence:
     """The fence of a claim of this sequence. 0 is the latest."""
+
+    age: int = 0
+
+
+@dataclass(frozen=True)
+class SeenFence:
+    """The fence that a lookup of this sequence returned. 0 is the latest."""
 
     age: int = 0
 
@@ -101,6 +108,7 @@ class Recorder:
         self.topic = f"t{secrets.token_hex(8)}"
         self.tokens: list[str] = []
         self.claim_fences: list[str] = []
+        self.seen_fences: list[str] = []
         self.numbers: dict[str, dict[object, int]] = {name: {} for name in OPAQUE}
         self.fences: dict[str, str] = {}
         self.transcript: list[Json] = []
@@ -159,6 +167,8 @@ class Recorder:
             return self.tokens[-1 - value.age % len(self.tokens)] if self.tokens else "none"
         if isinstance(value, Fence):
             return self.claim_fences[-1 - value.age % len(self.claim_fences)] if self.claim_fences else None
+        if isinstance(value, SeenFence):
+            return self.seen_fences[-1 - value.age % len(self.seen_fences)] if self.seen_fences else None
         assert value is START
         return round(self.start_ms)
 
@@ -174,6 +184,11 @@ class Recorder:
         if isinstance(value, dict):
             if "claim_token" in value and "fence" in value and value["fence"] not in self.claim_fences:
                 self.claim_fences.append(value["fence"])
+            if name == "record":
+                self.seen_fences.append(value["fence"])
+            if value.get("verdict") == "in_doubt" and "retry_after_ms" in value:
+                # This is the time until a verification can start, so it depends on the length of a tick.
+                value = value | {"retry_after_ms": None, "must wait to verify": value["retry_after_ms"] >= self.tick_ms // 20}
             names = value.keys() & PROBLEM_FIELDS if name == "problem" else value.keys() - IGNORED
             return {inner: self.normalise(inner, value[inner]) for inner in sorted(names)} | self.compare_fence(value)
         if name == "claim_token" and value not in self.tokens:

@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { parse, parseBatch, parseSentAt, type Request } from './fields.js';
 import { invalid, itemResult, type Body } from './rejection.js';
 import { after, FOREVER, lengthOf, outcomeOf, slotOf, timeText, windowOf, type Grant, type Topic } from './topic.js';
-import { checkVerify, startVerification } from './verification.js';
+import { checkVerify, startVerification, tokenFence } from './verification.js';
 
 const CHECK_DEFAULTS = ['group', 'window_ms'];
 const CLAIM_DEFAULTS = [...CHECK_DEFAULTS, 'owner', 'lease_ms'];
@@ -103,7 +103,8 @@ function verificationFields({ topic, now, generation }: Call, grant: Grant, requ
   };
 }
 
-function tokenFields({ keyId, fence }: Grant, generation: number): Body {
+function tokenFields(grant: Grant, generation: number): Body {
+  const [keyId, fence] = [grant.keyId, tokenFence(grant)];
   return { claim_token: `${keyId}.${fence}`, fence, key_id: keyId, generation };
 }
 

@@ -4,7 +4,7 @@ import { leaseFields } from './claims.js';
 import { parse, parseResult, type Fields, type Request, type Result } from './fields.js';
 import { invalid, Rejection, type Body } from './rejection.js';
 import { isOpen, outcomeOf, timeText, windowOf, type Grant, type Topic } from './topic.js';
-import { openVerification, startNextAttempt } from './verification.js';
+import { openVerification, startNextAttempt, tokenFence } from './verification.js';
 
 export type Operation = 'complete' | 'release' | 'extend';
 
@@ -21,9 +21,14 @@ export function end(topics: Iterable<Topic>, operation: Operation, body: unknown
   topic.checkLease(request);
   const isRunning = grant.state === 'in_progress' || Boolean(openVerification(grant));
   const isRepeat = operation === (grant.state === 'done' ? 'complete' : 'release');
-  if (grant.fence !== fence || !(isRunning || isRepeat)) {
+  const isOwner = tokenFence(grant) === fence;
+  if (!isOwner || !(isRunning || isRepeat)) {
     const detail = 'the claim has ended, or another worker has taken over; nothing was changed';
-    throw new Rejection(409, 'lease-lost', detail, { state: grant.state, attempt: grant.attempt, fence: grant.fence });
+    throw new Rejection(409, 'lease-lost', detail, {
+      state: grant.state,
+      attempt: grant.attempt,
+      fence: isOwner ? fence : grant.fence,
+    });
   }
   const answer = { complete, release, extend }[operation](topic, grant, request, now, result);
   return { ...answer, replayed: !isRunning, expires_at: timeText(topic.expiry(grant, now)) };
@@ -58,6 +63,7 @@ function find(topics: Iterable<Topic>, keyId: string): [Topic, Grant] {
 function complete(topic: Topic, grant: Grant, request: Partial<Fields>, now: number, result: Result | undefined): Body {
   const failed = request.outcome === 'failed';
   if (grant.state !== 'done') {
+    grant.fence = tokenFence(grant);
     finish(topic, grant, failed, result, now);
     grant.inboxReceipt = request.inbox_receipt?.toLowerCase();
   } else if (grant.failed !== failed || !isDeepStrictEqual(grant.result, result)) {

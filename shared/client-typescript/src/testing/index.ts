@@ -2,6 +2,7 @@
 import { Client, DedupError } from 'dedup-client';
 import type { Connection, Response } from '../endpoint.js';
 import { invalidArgument, rejectUnknownFields } from '../errors.js';
+import { encode } from '../results.js';
 import { ATTACH, type Attach } from '../stand-in.js';
 import type { Signal } from '../timing.js';
 import type { Problem } from '../wire.js';
@@ -20,6 +21,17 @@ export interface TopicPolicy {
   leaseMaxMs?: number | undefined;
   maxAttempts?: number | undefined;
   onFailure?: 'retry' | 'hold' | undefined;
+}
+
+/** The options of `InMemoryDedup.resolve`. */
+export interface ResolveOptions {
+  group?: string | undefined;
+  /** Defaults to the fence of the current attempt. With it, a repeated call changes nothing, and a late call rejects. */
+  fence?: string | undefined;
+  /** Resolves the key even if the lease of its owner or verifier is active. */
+  force?: boolean | undefined;
+  /** The value that duplicates receive, as if the handler had returned it. */
+  result?: unknown;
 }
 
 /** A response of the REST API. */
@@ -88,20 +100,17 @@ export class InMemoryDedup {
     this.#engine.advance(durationMs);
   }
 
-  /**
-   * Resolves an unfinished key, as an operator does with `dedup keys resolve`. Rejects if there is none.
-   *
-   * With `fence`, a repeated call changes nothing, and a call for an earlier attempt rejects. A key whose lease is active
-   * needs `force`.
-   */
+  /** Resolves an unfinished key, as an operator does with `dedup keys resolve`. Rejects if there is none. */
   async resolve(
     topic: string,
     key: string,
     outcome: 'retry' | 'succeeded' | 'failed',
-    options: { group?: string | undefined; fence?: string | undefined; force?: boolean | undefined } = {},
+    options: ResolveOptions = {},
   ): Promise<void> {
-    rejectUnknownFields('options', options, ['group', 'fence', 'force']);
-    const request = { key, ...options, as: outcome, reason: 'resolved by a test' };
+    rejectUnknownFields('options', options, ['group', 'fence', 'force', 'result']);
+    const result = 'result' in options ? encode(options.result) : undefined;
+    const fence = options.fence ?? (await this.#currentFence(topic, key, options.group));
+    const request = { key, ...options, fence, result, as: outcome, reason: 'resolved by a test' };
     const { status, body } = await this.request('POST', `/v1/topics/${topic}/records/resolve`, request);
     if (status !== 200) throw errorOf(body);
   }
@@ -109,6 +118,11 @@ export class InMemoryDedup {
   /** Makes a call of the REST API, for example to look up a key, or to claim one like a worker that then crashes. */
   request(method: string, path: string, body?: unknown): Promise<RestResponse> {
     return this.#exchange(method, path, JSON.stringify(body));
+  }
+
+  async #currentFence(topic: string, key: string, group: string | undefined): Promise<string | undefined> {
+    const { body } = await this.request('POST', `/v1/topics/${topic}/records/lookup`, { key, group });
+    return (body as { home?: { record?: { fence: string } } }).home?.record?.fence;
   }
 
   #connect(client: Client): () => void {

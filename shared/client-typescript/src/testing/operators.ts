@@ -4,6 +4,7 @@ import { finish, update } from './endings.js';
 import { parse, parseResult, type Request } from './fields.js';
 import { invalid, Rejection, type Body } from './rejection.js';
 import { outcomeOf, slotOf, timeText, type Grant, type Topic } from './topic.js';
+import { activeVerification } from './verification.js';
 
 export function lookUp(topic: Topic, body: unknown, now: number): Body {
   const request = parse(body, ['key'], ['group']);
@@ -25,9 +26,17 @@ export function lookUp(topic: Topic, body: unknown, now: number): Body {
     has_fingerprint: grant.fingerprint !== undefined,
     owner: grant.owner,
     note: grant.note,
+    verification: describeVerification(grant, now),
     result: grant.result?.isTooLarge ? undefined : grant.result?.json,
   };
   return { ...head, home: { state: states[kind] ?? kind, at: timeText(now), record } };
+}
+
+function describeVerification(grant: Grant, now: number): Body | undefined {
+  const active = activeVerification(grant, now);
+  if (!active) return undefined;
+  const { owner, ends } = active;
+  return { owner, caller: 'anonymous', lease_expires_at: timeText(ends), lease_ms_left: ends - now };
 }
 
 /** No key can be forgotten here. */
@@ -55,7 +64,8 @@ export function endClaim(topic: Topic, body: unknown, isResolve: boolean, now: n
     finish(topic, grant, action === 'failed', result, now);
   } else {
     topic.restartWindowIfHeld(grant, now);
-    update(grant, { state: 'released', ends: now, failed: false, attempt: action === 'retry' ? 0 : attempt });
+    const state = !isResolve && topic.policy.on_failure === 'hold' ? 'in_doubt' : 'released';
+    update(grant, { state, ends: now, failed: false, attempt: action === 'retry' ? 0 : attempt });
   }
   grant.fence = topic.nextFence();
   const outcome = isDone ? action : undefined;
@@ -80,6 +90,17 @@ function findEndable(topic: Topic, request: Request<'key'>, isResolve: boolean, 
     const detail =
       "the key's lease is active, so its work may still be running; wait for it, or stop its owner and set force";
     throw new Rejection(409, 'unfinished-claims', detail, { state: verdict });
+  }
+  if (isResolve && activeVerification(grant, now) && !request.force) {
+    const detail =
+      'a consumer is verifying the key, and its lease is active; wait for its result, or stop it and set force';
+    throw new Rejection(409, 'unfinished-claims', detail, { state: 'in_doubt', verifying: true });
+  }
+  const needsFence = request.as === 'retry' || request.as === 'failed';
+  if (needsFence && !request.fence && ['in_progress', 'in_doubt', 'exhausted'].includes(verdict)) {
+    const detail =
+      "the key is held or running, so nothing was done; look it up, check that attempt's work, and set fence";
+    throw new Rejection(409, 'fence-required', detail, { pointer: '/fence' });
   }
   if (!isResolve && verdict === 'in_doubt') {
     const detail = 'the key is in doubt; find out whether its work was done, and resolve it';

@@ -16,6 +16,14 @@ export function putTopic(topic: Topic, body: unknown, query: string, now: number
     const detail = 'the topic has on_failure "hold", which this update omits; set on_failure to "hold" or "retry"';
     throw new Rejection(409, 'hold-omitted', detail, { pointer: '/on_failure' });
   }
+  if (wasHolding && given.mode === 'observe') {
+    const detail =
+      'the topic has on_failure "hold", and in observe mode its completed and running work would run again';
+    throw new Rejection(409, 'hold-enforced', detail, { pointer: '/mode' });
+  }
+  for (const [name, value] of Object.entries(FIXED)) {
+    if ((given[name] ?? value) !== value) throw unsupported(`the policy ${name}: ${String(given[name])}`);
+  }
   const unfinished = countFreed(topic, policy, now);
   const total = unfinished.in_doubt + unfinished.exhausted;
   if (total > mayFree) {
@@ -40,9 +48,6 @@ export function getTopic(topic: Topic, name: string): Body {
 }
 
 function parsePolicy(given: Request<'window_ms'>): Policy {
-  for (const [name, value] of Object.entries(FIXED)) {
-    if ((given[name] ?? value) !== value) throw unsupported(`the policy ${name}: ${String(given[name])}`);
-  }
   const { window_ms, lease_max_ms = DAY_MS, max_attempts = 0, on_failure = 'retry' } = given;
   const { lease_ms = Math.min(DEFAULT_POLICY.lease_ms, lease_max_ms), default_region, pinned_region } = given;
   integer(1000, lease_max_ms)('/lease_ms', lease_ms);

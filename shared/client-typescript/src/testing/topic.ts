@@ -46,6 +46,8 @@ export interface Grant {
 }
 
 export interface Verification {
+  /** The grant takes this fence only with the verifier's result. */
+  tokenFence: string;
   requestId: string;
   owner: string | undefined;
   isOpen: boolean;

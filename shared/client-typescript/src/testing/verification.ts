@@ -1,7 +1,7 @@
 // Verifies keys in doubt. The rules are those of the service's claims/verify.sql.
 import type { Fields } from './fields.js';
 import { invalid, Rejection } from './rejection.js';
-import { windowOf, type Grant, type Topic, type Verification } from './topic.js';
+import { after, lengthOf, windowOf, type Grant, type Topic, type Verification } from './topic.js';
 
 const VERIFY_AFTER_MS = 120_000;
 
@@ -17,6 +17,16 @@ export function openVerification({ state, verification }: Grant): Verification |
   return state === 'in_doubt' && verification?.isOpen ? verification : undefined;
 }
 
+export function activeVerification(grant: Grant, now: number): Verification | undefined {
+  const open = openVerification(grant);
+  return open && now < open.ends ? open : undefined;
+}
+
+/** Returns the fence in the key's latest claim token. */
+export function tokenFence({ state, verification, fence }: Grant): string {
+  return state === 'in_doubt' && verification ? verification.tokenFence : fence;
+}
+
 /** Returns the verification of this request, or the milliseconds until the key has settled. */
 export function startVerification(
   topic: Topic,
@@ -25,20 +35,27 @@ export function startVerification(
   now: number,
 ): { ends: number; replayed: boolean } | number {
   const { request_id, owner, verify_after_ms = VERIFY_AFTER_MS, lease_ms = topic.policy.lease_ms } = request;
-  const open = openVerification(grant);
-  if (open?.requestId === request_id && now < open.ends) return { ends: open.ends, replayed: true };
+  const active = activeVerification(grant, now);
+  if (active?.requestId === request_id) return { ends: active.ends, replayed: true };
   const dueInMs = Math.max(grant.ends, grant.verification?.ends ?? 0) + verify_after_ms - now;
   if (dueInMs > 0) return dueInMs;
   const ends = now + Math.min(lease_ms, windowOf(grant));
   grant.state = 'in_doubt';
   grant.fence = topic.nextFence();
-  grant.verification = { requestId: request_id, owner: owner || undefined, isOpen: true, ends };
+  grant.verification = {
+    tokenFence: topic.nextFence(),
+    requestId: request_id,
+    owner: owner || undefined,
+    isOpen: true,
+    ends,
+  };
   return { ends, replayed: false };
 }
 
-/** Starts the next attempt under the verification's fence, or throws if the key has no attempts left. */
+/** Starts the next attempt under the fence of the verifier's token, or throws if the key has no attempts left. */
 export function startNextAttempt(topic: Topic, grant: Grant, { requestId, owner }: Verification, now: number): void {
   const { max_attempts } = topic.policy;
+  grant.fence = tokenFence(grant);
   const { attempt, fence } = grant;
   grant.verification = undefined;
   const replaced = { ...grant };
@@ -51,4 +68,6 @@ export function startNextAttempt(topic: Topic, grant: Grant, { requestId, owner 
   }
   const next = { state: 'in_progress', attempt: attempt + 1, requestId, owner, note: undefined, replaced } as const;
   Object.assign(grant, next satisfies Partial<Grant>);
+  grant.firstSeen = now;
+  grant.expires = Math.max(grant.expires, after(now, lengthOf(topic.policy.window_ms)));
 }

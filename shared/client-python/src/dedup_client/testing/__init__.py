@@ -62,17 +62,22 @@ class InMemoryDedup:
     ) -> None:
         """Resolves an unfinished key, as an operator does with `dedup keys resolve`. Raises `DedupError` if there is none.
 
-        With `fence`, a repeated call changes nothing, and a call for an earlier attempt raises. A key whose lease is active needs `force`.
+        It acts on the key's current attempt. With `fence`, a repeated call changes nothing, and a call for an earlier attempt raises.
+        A key needs `force` while the lease of its owner or verifier is active. Duplicates receive `result`.
         """
+        if fence is None:
+            home = self._call("POST", topic_path(topic, "records", "lookup"), {"key": key, "group": group})["home"]
+            fence = home.get("record", {}).get("fence")
         request = {"key": key, "group": group, "as": outcome, "result": result and result.write(), "reason": "resolved by a test"}
         self._call("POST", topic_path(topic, "records", "resolve"), {**request, "fence": fence, "force": force})
 
-    def _call(self, method: str, path: str, body: Json) -> None:
+    def _call(self, method: str, path: str, body: Json) -> Json:
         status, response = self._engine.handle(method, path, body)
         if response.get("code") == UNSUPPORTED:
             raise NotImplementedError(response["detail"])
         if status != 200:
             raise DedupError(Problem.read(response))
+        return response
 
     def __enter__(self) -> InMemoryDedup:
         self._entered.append((_stand_in.active, Leftovers()))

@@ -100,14 +100,14 @@ def _verify(topic: Topic, record: Record, request: Json, body: Json, now: int, g
             return body | {"retry_after_ms": due - now}
         record.state, record.fence = "in_doubt", topic.next_fence()
         ends = now + min(lease_ms, record.window_ms)
-        record.verification = Verification(record.fence, request["request_id"], request.get("owner") or None, ends)
+        record.verification = Verification(topic.next_fence(), request["request_id"], request.get("owner") or None, ends)
         del body["fingerprint_checked"]
     lease = lease_fields(record, lease_ms, topic.expiry(record, now), now)
-    return body | {"fence": record.fence, "replayed": is_retry} | _token_fields(record, generation) | lease
+    return body | {"fence": record.token_fence, "replayed": is_retry} | _token_fields(record, generation) | lease
 
 
 def _token_fields(record: Record, generation: int) -> Json:
-    return {"claim_token": f"{record.key_id}.{record.fence}", "key_id": record.key_id, "generation": generation}
+    return {"claim_token": f"{record.key_id}.{record.token_fence}", "key_id": record.key_id, "generation": generation}
 
 
 def lease_fields(record: Record, requested_ms: int, expires: int, now: int) -> Json:

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from ._claims import check_lease, lease_fields
 from ._fields import Json, Rejection, invalid, parse, parse_result
-from ._state import Record, Topic, Verification, present, time_text
+from ._state import Record, Topic, Verification, after, present, time_text
 
 # The required and the optional fields.
 _FIELDS = {
@@ -29,19 +29,22 @@ def end(topics: Iterable[Topic], operation: str, body: object, now: int) -> Json
     key_id, _, fence = request["claim_token"].partition(".")
     topic, record = _find(topics, key_id)
     check_lease(topic, request)
-    if record.fence == fence and request.get("not_happened") and (verification := record.open_verification):
+    lease_end = now + min(request.get("lease_ms", topic.policy.lease_ms), record.window_ms)
+    is_owner = record.token_fence == fence
+    if is_owner and request.get("not_happened") and (verification := record.open_verification):
         _start_attempt(topic, record, verification, now)
     is_running = record.state == "in_progress" or record.open_verification is not None
     is_repeat = operation == "complete" if record.state == "done" else operation == "release"
-    if record.fence != fence or not (is_running or is_repeat):
+    if not is_owner or not (is_running or is_repeat):
         detail = "the claim has ended, or another worker has taken over; nothing was changed"
-        raise Rejection(409, "lease-lost", detail, state=record.state, attempt=record.attempt, fence=record.fence)
+        shown_fence = fence if is_owner else record.fence
+        raise Rejection(409, "lease-lost", detail, state=record.state, attempt=record.attempt, fence=shown_fence)
     if operation == "complete":
         answer = _complete(topic, record, request, result, is_too_large, now)
     elif operation == "release":
         answer = _release(topic, record, request, now)
     else:
-        answer = _extend(topic, record, request, now)
+        answer = _extend(topic, record, request, lease_end, now)
     return answer | {"replayed": not is_running, "expires_at": time_text(topic.expiry(record, now))}
 
 
@@ -55,6 +58,7 @@ def _find(topics: Iterable[Topic], key_id: str) -> tuple[Topic, Record]:
 def _complete(topic: Topic, record: Record, request: Json, result: Json | None, is_too_large: bool, now: int) -> Json:
     failed = request["outcome"] == "failed"
     if record.state != "done":
+        record.fence = record.token_fence
         finish(topic, record, failed, result, is_too_large, now)
         record.inbox_receipt = request.get("inbox_receipt", "").lower() or None
     elif (record.failed, record.result) != (failed, result):
@@ -93,7 +97,7 @@ def _release(topic: Topic, record: Record, request: Json, now: int) -> Json:
 
 def _start_attempt(topic: Topic, record: Record, verification: Verification, now: int) -> None:
     """Ends a verification that found no effect. Without an attempt left, the key is released, which ends the token."""
-    record.verification = None
+    record.fence, record.verification = verification.token_fence, None
     topic.restart_window_if_held(record, now)
     if 0 < topic.policy.max_attempts <= record.attempt:
         record.state, record.failed = "released", False
@@ -101,6 +105,7 @@ def _start_attempt(topic: Topic, record: Record, verification: Verification, now
         record.replaced = replace(record)
         record.state, record.attempt, record.failed = "in_progress", record.attempt + 1, False
         record.request_id, record.owner, record.note = verification.request_id, verification.owner, None
+        record.first_seen, record.expires = now, max(record.expires, after(now, topic.policy.window_ms))
 
 
 def _restore(record: Record, now: int) -> None:
@@ -114,8 +119,7 @@ def _restore(record: Record, now: int) -> None:
         record.owner = record.note = None
 
 
-def _extend(topic: Topic, record: Record, request: Json, now: int) -> Json:
-    ends = now + min(request.get("lease_ms", topic.policy.lease_ms), record.window_ms)
+def _extend(topic: Topic, record: Record, request: Json, ends: int, now: int) -> Json:
     if verification := record.open_verification:
         verification.ends = ends
     else:

@@ -24,9 +24,16 @@ def lookup(topic: Topic, body: object, now: int) -> Json:
             has_fingerprint=record.fingerprint is not None,
             owner=record.owner,
             note=record.note,
+            verification=_describe_verification(record, now),
             result=None if record.result_omitted else record.result,
         )
     return {"key": key, "group": group, **PLACE, "caches": [], "home": home}
+
+
+def _describe_verification(record: Record, now: int) -> Json | None:
+    if not (active := record.active_verification(now)):
+        return None
+    return present(owner=active.owner, caller="anonymous", lease_expires_at=time_text(active.ends), lease_ms_left=active.ends - now)
 
 
 def last_forgotten(body: object) -> Json:
@@ -57,9 +64,10 @@ def end_claim(topic: Topic, body: object, is_resolve: bool, now: int) -> Json:
         answer |= {"state": "done", "outcome": action}
     else:
         topic.restart_window_if_held(record, now)
-        record.state, record.ends, record.failed = "released", now, False
+        stays_held = not is_resolve and topic.policy.on_failure == "hold"
+        record.state, record.ends, record.failed = "in_doubt" if stays_held else "released", now, False
         record.attempt = 0 if action == "retry" else record.attempt
-        answer |= {"state": "released"}
+        answer |= {"state": record.state}
     topic.applied[slot, action, record.fence] = answer
     record.fence = topic.next_fence()
     return answer
@@ -77,6 +85,12 @@ def _find_endable(topic: Topic, request: Json, is_resolve: bool, now: int) -> Re
     if is_resolve and verdict == "in_progress" and not request.get("force"):
         detail = "the key's lease is active, so its work may still be running; wait for it, or stop its owner and set force"
         raise Rejection(409, "unfinished-claims", detail, state=verdict)
+    if is_resolve and record.active_verification(now) and not request.get("force"):
+        detail = "a consumer is verifying the key, and its lease is active; wait for its result, or stop it and set force"
+        raise Rejection(409, "unfinished-claims", detail, state="in_doubt", verifying=True)
+    if request.get("as") in ("retry", "failed") and "fence" not in request and verdict in ("in_progress", "in_doubt", "exhausted"):
+        detail = "the key is held or running, so nothing was done; look it up, check that attempt's work, and set fence"
+        raise Rejection(409, "fence-required", detail, pointer="/fence")
     if not is_resolve and verdict == "in_doubt":
         raise Rejection(409, "unfinished-claims", "the key is in doubt; find out whether its work was done, and resolve it", state=verdict)
     return record

@@ -24,7 +24,8 @@ class Policy:
 class Verification:
     """A consumer's lease on a key that stays in doubt, as in the service's `claims/verify.sql`."""
 
-    fence: str
+    token_fence: str
+    """The record takes this fence only with the verifier's result."""
     request_id: str
     owner: str | None
     ends: int
@@ -60,9 +61,18 @@ class Record:
 
     @property
     def open_verification(self) -> Verification | None:
-        """The verification that the record's token can still end. Its lease may have expired."""
+        """The verification that the verifier's token can still end. Its lease may have expired."""
         last = self.verification
-        return last if last and last.is_open and last.fence == self.fence and self.state == "in_doubt" else None
+        return last if last and last.is_open and self.state == "in_doubt" else None
+
+    def active_verification(self, now: int) -> Verification | None:
+        last = self.open_verification
+        return last if last and now < last.ends else None
+
+    @property
+    def token_fence(self) -> str:
+        """The fence in the key's latest claim token."""
+        return self.verification.token_fence if self.verification and self.state == "in_doubt" else self.fence
 
     @property
     def is_open(self) -> bool:

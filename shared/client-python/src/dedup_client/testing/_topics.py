@@ -17,6 +17,12 @@ def put_topic(topic: Topic, body: object, query: str, now: int) -> Json:
     if old.on_failure == "hold" and "on_failure" not in given:
         detail = 'the topic has on_failure "hold", which this update omits; set on_failure to "hold" or "retry"'
         raise Rejection(409, "hold-omitted", detail, pointer="/on_failure")
+    if old.on_failure == "hold" and given.get("mode") == "observe":
+        detail = 'the topic has on_failure "hold", and in observe mode its completed and running work would run again'
+        raise Rejection(409, "hold-enforced", detail, pointer="/mode")
+    for name, default in _FIXED.items():
+        if given.get(name, default) != default:
+            raise unsupported(f"the policy {name}: {given[name]}")
     freed = _count_freed(topic, new, now)
     if (total := sum(freed.values())) > may_free:
         detail = f"the update would free {total} held keys; resolve them first, or set free_unfinished={total}"
@@ -37,9 +43,6 @@ def get_topic(topic: Topic, name: str) -> Json:
 
 
 def _parse_policy(given: Json) -> Policy:
-    for name, default in _FIXED.items():
-        if given.get(name, default) != default:
-            raise unsupported(f"the policy {name}: {given[name]}")
     lease_max_ms, on_failure = given.get("lease_max_ms", DAY_MS), given.get("on_failure", "retry")
     lease_ms: Any = given.get("lease_ms", min(30_000, lease_max_ms))
     check_range("/lease_ms", lease_ms, 1000, lease_max_ms)

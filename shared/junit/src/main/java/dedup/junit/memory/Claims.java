@@ -96,8 +96,7 @@ record Claims(Topic topic, boolean isCheck, long generation) {
     /** Follows the service's {@code claims/verify.sql}. */
     private Reply verify(KeyRecord record, Request request, long nowMs) {
         KeyRecord.Verification last = record.lastVerification();
-        boolean isReplay =
-                record.isVerifying() && last.requestId().equals(request.text("request_id")) && nowMs < last.endsMs();
+        boolean isReplay = record.hasActiveVerifier(nowMs) && last.requestId().equals(request.text("request_id"));
         if (!isReplay) {
             long endedMs = Math.max(record.endsMs, last == null ? 0 : last.endsMs());
             long dueInMs = endedMs + request.number("verify_after_ms", VERIFY_AFTER_MS_DEFAULT) - nowMs;
@@ -106,8 +105,8 @@ record Claims(Topic topic, boolean isCheck, long generation) {
             record.state = State.IN_DOUBT;
             record.fence = topic.nextFence();
             long endsMs = nowMs + Math.min(topic.policy.leaseMs(request), record.windowMs());
-            record.verification =
-                    new KeyRecord.Verification(record.fence, request.text("request_id"), owner(request), true, endsMs);
+            record.verification = new KeyRecord.Verification(
+                    topic.nextFence(), request.text("request_id"), owner(request), true, endsMs);
         }
         Reply reply = describe(Verdict.IN_DOUBT, record, request, nowMs).with("replayed", isReplay);
         if (!isReplay) reply.names().remove("fingerprint_checked");
@@ -178,7 +177,8 @@ record Claims(Topic topic, boolean isCheck, long generation) {
     }
 
     private Reply addToken(Reply reply, KeyRecord record, Request request, long nowMs) {
-        reply.with("claim_token", record.keyId + "." + record.fence)
+        reply.with("claim_token", record.keyId + "." + record.tokenFence())
+                .with("fence", record.tokenFence())
                 .with("key_id", record.keyId)
                 .with("generation", generation);
         return addLease(reply, topic, record, topic.policy.leaseMs(request), nowMs);

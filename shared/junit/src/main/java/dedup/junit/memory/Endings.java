@@ -59,22 +59,24 @@ record Endings(Collection<Topic> topics, long nowMs) {
                 .orElseThrow(() -> Rejection.invalid("claim_token", "was not issued by this InMemoryDedup"));
         topic.policy.checkLease(request);
         KeyRecord record = topic.records.get(topic.slots.get(keyId));
-        if (request.isTrue("not_happened") && record.isVerifying() && token.equals(keyId + "." + record.fence)) {
+        long leaseEndMs = nowMs + Math.min(topic.policy.leaseMs(request), record.windowMs());
+        boolean isOwner = token.equals(keyId + "." + record.tokenFence());
+        if (request.isTrue("not_happened") && record.isVerifying() && isOwner) {
             record = startAttempt(topic, record);
         }
         boolean isRunning = record.state == State.IN_PROGRESS || record.isVerifying();
         boolean isRepeat = operation == (record.state == State.DONE ? Operation.COMPLETE : Operation.RELEASE);
-        if (!token.equals(keyId + "." + record.fence) || !(isRunning || isRepeat)) {
+        if (!isOwner || !(isRunning || isRepeat)) {
             String detail = "the claim has ended, or another worker has taken over; nothing was changed";
             throw new Rejection(409, "lease-lost", detail)
                     .with("state", record.state.toString())
                     .with("attempt", record.attempt)
-                    .with("fence", record.fence);
+                    .with("fence", isOwner ? record.tokenFence() : record.fence);
         }
         Reply reply = switch (operation) {
             case COMPLETE -> complete(topic, record, request, result);
             case RELEASE -> release(topic, record, request);
-            case EXTEND -> extend(topic, record, request);
+            case EXTEND -> extend(topic, record, request, leaseEndMs);
         };
         return reply.with("replayed", !isRunning).withTime("expires_at", topic.expiryMs(record, nowMs));
     }
@@ -83,11 +85,12 @@ record Endings(Collection<Topic> topics, long nowMs) {
     private KeyRecord startAttempt(Topic topic, KeyRecord record) {
         topic.restartWindowIfHeld(record, nowMs);
         if (topic.isLastAttempt(record)) {
+            record.fence = record.tokenFence();
             record.state = State.RELEASED;
             record.failed = false;
             return record;
         }
-        KeyRecord next = record.nextAttempt();
+        KeyRecord next = record.nextAttempt(nowMs, topic.policy.windowMs());
         topic.records.put(topic.slots.get(record.keyId), next);
         return next;
     }
@@ -95,6 +98,7 @@ record Endings(Collection<Topic> topics, long nowMs) {
     private Reply complete(Topic topic, KeyRecord record, Request request, Result result) {
         boolean failed = request.text("outcome").equals("failed");
         if (record.isOpen()) {
+            record.fence = record.tokenFence();
             topic.finish(record, failed, result, nowMs);
             if (request.has("inbox_receipt")) {
                 record.inboxReceipt = request.text("inbox_receipt").toLowerCase(Locale.ROOT);
@@ -155,8 +159,7 @@ record Endings(Collection<Topic> topics, long nowMs) {
         }
     }
 
-    private Reply extend(Topic topic, KeyRecord record, Request request) {
-        long endsMs = nowMs + Math.min(topic.policy.leaseMs(request), record.windowMs());
+    private Reply extend(Topic topic, KeyRecord record, Request request, long endsMs) {
         if (record.isVerifying()) {
             record.verification = record.verification.until(endsMs, true);
         } else {

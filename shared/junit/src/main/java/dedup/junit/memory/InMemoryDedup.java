@@ -1,9 +1,11 @@
 package dedup.junit.memory;
 
 import dedup.client.DedupClient;
+import dedup.client.StoredResult;
 import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.Base64;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.function.Consumer;
@@ -61,7 +63,7 @@ public final class InMemoryDedup {
     }
 
     /**
-     * Resolves an unfinished key, as an operator does with {@code dedup keys resolve}.
+     * Resolves the current attempt of an unfinished key, as an operator does with {@code dedup keys resolve}.
      *
      * @param key as the client has sent it, with any prefix from {@code dedup.region}
      * @param group null for the default group
@@ -75,22 +77,48 @@ public final class InMemoryDedup {
     /**
      * Like {@link #resolve(String, String, String, String)}, with the options {@code --fence} and {@code --force}.
      *
-     * @param fence null for any attempt; otherwise a repeated call changes nothing, and a call for an earlier attempt throws
-     * @param force whether to resolve the key even if its lease is active
+     * @param fence null for the current attempt; otherwise a repeated call changes nothing, and a call for an earlier attempt throws
+     * @param force whether to resolve the key even if the lease of its owner or verifier is active
      */
     public void resolve(String topic, String key, String group, String outcome, String fence, boolean force) {
-        Reply request = new Reply()
-                .with("key", key)
-                .with("group", group)
-                .with("as", outcome)
-                .with("fence", fence)
-                .with("force", force)
-                .with("reason", "resolved by a test");
-        String path = "/v1/topics/" + URLEncoder.encode(topic, StandardCharsets.UTF_8) + "/records/resolve";
-        Reply reply = engine.handle("POST", path, request.bytes(), false);
+        sendResolve(
+                topic,
+                key,
+                group,
+                new Reply().with("as", outcome).with("fence", fence).with("force", force));
+    }
+
+    /**
+     * Like {@link #resolve(String, String, String, String)}, with the option {@code --result}.
+     *
+     * @param result the result that duplicates receive, for example from {@link StoredResult#of}
+     */
+    public void resolve(String topic, String key, String group, String outcome, StoredResult result) {
+        Reply stored = new Reply()
+                .with("media_type", result.mediaType())
+                .with("status", result.status() == 0 ? null : result.status())
+                .with("headers", result.headers())
+                .with("body_base64", Base64.getEncoder().encodeToString(result.body()));
+        sendResolve(topic, key, group, new Reply().with("as", outcome).with("result", stored));
+    }
+
+    private void sendResolve(String topic, String key, String group, Reply request) {
+        if (request.get("fence") == null) {
+            Reply home = (Reply)
+                    callRecords(topic, "lookup", key, group, new Reply()).get("home");
+            if (home.get("record") instanceof Reply current) request.with("fence", current.get("fence"));
+        }
+        callRecords(topic, "resolve", key, group, request.with("reason", "resolved by a test"));
+    }
+
+    private Reply callRecords(String topic, String action, String key, String group, Reply request) {
+        String path = "/v1/topics/" + URLEncoder.encode(topic, StandardCharsets.UTF_8) + "/records/" + action;
+        Reply reply = engine.handle(
+                "POST", path, request.with("key", key).with("group", group).bytes(), false);
         if (reply.status() != 200) {
             throw new IllegalArgumentException("cannot resolve the key '" + key + "': " + reply.get("detail"));
         }
+        return reply;
     }
 
     /** Returns a copy of the client that calls this stand-in, and needs no token. */

@@ -18,10 +18,13 @@ final class KeyRecord {
         }
     }
 
-    /** @param endsMs the end of its lease, or the time at which it failed */
-    record Verification(String fence, String requestId, String owner, boolean isOpen, long endsMs) {
+    /**
+     * @param tokenFence the record takes it only with the verifier's result
+     * @param endsMs the end of its lease, or the time at which it failed
+     */
+    record Verification(String tokenFence, String requestId, String owner, boolean isOpen, long endsMs) {
         Verification until(long timeMs, boolean staysOpen) {
-            return new Verification(fence, requestId, owner, staysOpen, timeMs);
+            return new Verification(tokenFence, requestId, owner, staysOpen, timeMs);
         }
     }
 
@@ -49,11 +52,7 @@ final class KeyRecord {
 
     /** The latest verification of the present doubt, or null. */
     Verification lastVerification() {
-        return state == State.IN_DOUBT
-                        && verification != null
-                        && verification.fence().equals(fence)
-                ? verification
-                : null;
+        return state == State.IN_DOUBT ? verification : null;
     }
 
     /** Whether a token can end a verification, whose lease may have expired. */
@@ -61,19 +60,28 @@ final class KeyRecord {
         return lastVerification() != null && verification.isOpen();
     }
 
+    boolean hasActiveVerifier(long nowMs) {
+        return isVerifying() && nowMs < verification.endsMs();
+    }
+
+    /** The fence in the key's latest claim token. */
+    String tokenFence() {
+        return lastVerification() == null ? fence : verification.tokenFence();
+    }
+
     long leaseEndMs() {
         return isVerifying() ? verification.endsMs() : endsMs;
     }
 
-    /** Returns the attempt that follows a verification, under the same fence. */
-    KeyRecord nextAttempt() {
+    /** Returns the attempt that follows a verification, under the fence of the verifier's token. */
+    KeyRecord nextAttempt(long nowMs, long windowMs) {
         KeyRecord next = new KeyRecord();
         next.keyId = keyId;
-        next.fence = fence;
+        next.fence = tokenFence();
         next.state = State.IN_PROGRESS;
         next.attempt = attempt + 1;
-        next.firstSeenMs = firstSeenMs;
-        next.expiresMs = expiresMs;
+        next.firstSeenMs = nowMs;
+        next.expiresMs = Math.max(expiresMs, Policy.after(nowMs, windowMs));
         next.requestId = verification.requestId();
         next.fingerprint = fingerprint;
         next.owner = verification.owner();

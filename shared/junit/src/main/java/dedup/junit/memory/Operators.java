@@ -52,11 +52,11 @@ record Operators(Topic topic, long nowMs) {
             return reply.with("state", "done").with("outcome", action);
         }
         topic.restartWindowIfHeld(record, nowMs);
-        record.state = State.RELEASED;
+        record.state = !request.has("as") && topic.policy.holdsOnFailure() ? State.IN_DOUBT : State.RELEASED;
         record.endsMs = nowMs;
         record.failed = false;
         if (action.equals("retry")) record.attempt = 0;
-        return reply.with("state", "released");
+        return reply.with("state", record.state.toString());
     }
 
     private KeyRecord findUnfinished(Topic.Slot slot, boolean mayBeReleased) {
@@ -80,6 +80,21 @@ record Operators(Topic topic, long nowMs) {
             String detail = "the key's lease is active, so its work may still be running;"
                     + " wait for it, or stop its owner and set force";
             throw new Rejection(409, "unfinished-claims", detail).with("state", "in_progress");
+        }
+        if (request.has("as") && record.hasActiveVerifier(nowMs) && !request.isTrue("force")) {
+            String detail = "a consumer is verifying the key, and its lease is active;"
+                    + " wait for its result, or stop it and set force";
+            throw new Rejection(409, "unfinished-claims", detail)
+                    .with("state", "in_doubt")
+                    .with("verifying", true);
+        }
+        boolean needsFence = List.of("retry", "failed").contains(request.text("as", "release"));
+        boolean isBlocked = List.of(Verdict.IN_PROGRESS, Verdict.IN_DOUBT, Verdict.EXHAUSTED)
+                .contains(verdict);
+        if (needsFence && isBlocked && !request.has("fence")) {
+            String detail = "the key is held or running, so nothing was done;"
+                    + " look it up, check that attempt's work, and set fence";
+            throw new Rejection(409, "fence-required", detail).with("pointer", "/fence");
         }
         if (!request.has("as") && verdict == Verdict.IN_DOUBT) {
             String detail = "the key is in doubt; find out whether its work was done, and resolve it";
@@ -110,7 +125,16 @@ record Operators(Topic topic, long nowMs) {
                 .with("has_fingerprint", record.fingerprint != null)
                 .with("owner", record.owner)
                 .with("note", record.note)
+                .with("verification", record.hasActiveVerifier(nowMs) ? describe(record.verification) : null)
                 .with("result", record.storedResult());
+    }
+
+    private Reply describe(KeyRecord.Verification verification) {
+        return new Reply()
+                .with("owner", verification.owner())
+                .with("caller", "anonymous")
+                .withTime("lease_expires_at", verification.endsMs())
+                .with("lease_ms_left", verification.endsMs() - nowMs);
     }
 
     private static Reply about(Topic.Slot slot) {

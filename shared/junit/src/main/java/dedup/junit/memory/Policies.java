@@ -15,6 +15,12 @@ record Policies(Topic topic, long nowMs) {
                     + " set on_failure to \"hold\" or \"retry\"";
             throw new Rejection(409, "hold-omitted", detail).with("pointer", "/on_failure");
         }
+        if (topic.policy.holdsOnFailure() && "observe".equals(given.fields().get("mode"))) {
+            String detail = "the topic has on_failure \"hold\","
+                    + " and in observe mode its completed and running work would run again";
+            throw new Rejection(409, "hold-enforced", detail).with("pointer", "/mode");
+        }
+        Policy.checkSupported(given);
         Reply freed = checkFreed(next, mayFree);
         if (!topic.records.isEmpty() && !next.equals(topic.policy.withFailureRulesOf(next))) {
             throw Rejection.unsupported("changing a topic that has keys, except for on_failure and max_attempts"

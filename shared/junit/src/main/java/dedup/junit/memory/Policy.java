@@ -33,11 +33,14 @@ record Policy(
         return Request.parse(body, List.of("window_ms"), settings);
     }
 
-    static Policy of(Request given) {
+    static void checkSupported(Request given) {
         FIXED.forEach((name, fixed) -> {
             Object value = given.fields().getOrDefault(name, fixed);
             if (!value.equals(fixed)) throw Rejection.unsupported("the policy " + name + ": " + value);
         });
+    }
+
+    static Policy of(Request given) {
         long leaseMaxMs = given.number("lease_max_ms", DEFAULT.leaseMaxMs);
         long leaseMs = given.number("lease_ms", Math.min(DEFAULT.leaseMs, leaseMaxMs));
         FieldRules.checkRange("lease_ms", leaseMs, FieldRules.LEASE_MS_MIN, leaseMaxMs);

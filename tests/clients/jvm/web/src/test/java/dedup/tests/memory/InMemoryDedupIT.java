@@ -115,6 +115,17 @@ class InMemoryDedupIT {
     }
 
     @Test
+    void resolveStoresAResult() {
+        StoredResult result = StoredResult.of(Map.of("a", 1)).orElseThrow();
+        client.claim("payouts", Claim.of("a"));
+        dedup.advance(Duration.ofMinutes(1));
+
+        dedup.resolve("payouts", "a", null, "succeeded", result);
+        assertThat(((Refusal.Duplicate) client.claim("payouts", Claim.of("a"))).result())
+                .contains(result);
+    }
+
+    @Test
     void resolveTakesAFenceAndForce() {
         String fence = ((Grant) client.claim("payouts", Claim.of("a"))).fence();
 
