@@ -21,7 +21,7 @@ def pay(order, effects):
 
 @pytest.fixture(scope="session")
 def shared_topic(dedup_server):
-    Client(dedup_server).put_topic("shared", {"window_ms": 60_000, "max_attempts": 3})
+    Client(dedup_server).put_topic("shared", {"window_ms": 60_000, "max_attempts": 3, "mode": "observe"})
 
 @pytest.mark.parametrize("repeat", range(3))
 def test_isolation(dedup_client, dedup_url, shared_topic, repeat):

@@ -96,7 +96,9 @@ def dedup_url(dedup_server: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[st
             if policy != before.get(topic):
                 # A topic cannot be deleted while it may have records, and its default region cannot change.
                 initial = before.get(topic) or {**_DEFAULT_POLICY, "default_region": policy.get("default_region")}
-                http.put(topic_path(topic), json=initial).raise_for_status()
+                # The test may have made an observed topic enforce `on_failure: hold`.
+                params = {"stop_enforcing": "true"} if initial.get("mode") == "observe" else {}
+                http.put(topic_path(topic), params=params, json=initial).raise_for_status()
 
 
 @pytest.fixture

@@ -13,6 +13,7 @@ import java.sql.DriverManager;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.util.Map;
+import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.RepeatedTest;
 import org.springframework.beans.factory.annotation.Autowired;
@@ -62,6 +63,17 @@ class DedupTestIT {
 
     @Nested
     class Policies {
+        @BeforeAll
+        static void observeATopic(DedupServer server) {
+            server.client().putTopic("observed", Map.of("window_ms", 60_000, "mode", "observe"));
+        }
+
+        @RepeatedTest(2)
+        void areRestoredToObserveMode(DedupServer server) {
+            assertThat(server.client().getTopic("observed")).containsEntry("mode", "observe");
+            server.client().putTopic("observed", Map.of("window_ms", 60_000, "on_failure", "hold"));
+        }
+
         @RepeatedTest(2)
         void areRestored(DedupServer server) {
             assertThat(server.client().getTopic("declared"))
