@@ -31,8 +31,10 @@ func answering(answer Verified) Option {
 	return verifyWith(func() (Verified, error) { return answer, nil })
 }
 
+// resolve also overrules a running verification.
 func (f *fixture) resolve(key, as string) {
-	f.call("POST", "/records/resolve", object{"key": key, "as": as, "reason": "test"})
+	fence := f.lookUp(key)["record"].(object)["fence"]
+	f.call("POST", "/records/resolve", object{"key": key, "as": as, "fence": fence, "force": true, "reason": "test"})
 }
 
 func (f *fixture) expectAttempt(attempt int) handler {

@@ -61,7 +61,7 @@ func TestOnlyKeepWaitingWaitsForAKeyInDoubt(t *testing.T) {
 	}
 	waiting := f.start(background, "k", echo, keepWaiting)
 	f.awaitWarnings(1)
-	f.call("POST", "/records/resolve", object{"key": "k", "as": "retry", "reason": "test"})
+	f.resolve("k", "retry")
 	f.equal(waiting(), nil)
 }
 
@@ -217,7 +217,7 @@ func TestDefaultCallWaitsUntilItsContextEnds(t *testing.T) {
 	waiting := f.start(background, "k", echo)
 	f.awaitWarnings(2)
 	f.intercept("", forward)
-	f.call("POST", "/records/resolve", object{"key": "k", "as": "retry", "reason": "test"})
+	f.resolve("k", "retry")
 	f.equal(waiting(), nil)
 }
 

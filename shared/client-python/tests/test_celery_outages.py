@@ -7,12 +7,11 @@ from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
-import httpx
 import pytest
 from celery import Celery, chord
 from faulty import Switched, hang, pass_on, unavailable
 from testkit import Process, Redis, wait_until
-from web_support import new_topic
+from web_support import new_topic, resolve_as_retry
 
 from dedup_client import Client
 
@@ -90,8 +89,7 @@ def test_a_step_whose_key_is_in_doubt_frees_the_worker_and_runs_after_the_resolu
     site.send("pay_or_give_up", ["caught"])
     site.send("mail_and_pay", ["doubt"])
     wait_until(lambda: site.count("doubt.retries") >= 3, WAIT_S)
-    resolution = {"key": "doubt", "as": "retry", "reason": "test"}
-    httpx.post(f"{demo.eu}/v1/topics/{site.topic}/records/resolve", json=resolution).raise_for_status()
+    resolve_as_retry(demo.eu, site.topic, "doubt")
     site.expect("doubt.effects")
     # A task that catches the exception has made its own choice.
     assert (site.count("caught.in_doubt"), site.count("caught.retries")) == (1, 0)
@@ -101,8 +99,7 @@ def test_the_delay_of_a_task_in_doubt_grows_up_to_a_limit(site, demo, client):
     client.release(client.claim(site.topic, "held").claim_token)
     site.send("pay", ["held"])
     wait_until(lambda: site.count("held.retries") >= 3, WAIT_S)
-    resolution = {"key": "held", "as": "retry", "reason": "test"}
-    httpx.post(f"{demo.eu}/v1/topics/{site.topic}/records/resolve", json=resolution).raise_for_status()
+    resolve_as_retry(demo.eu, site.topic, "held")
     site.expect("held.effects")
     assert [site.count(f"held.after-{delay_s}-s") for delay_s in (1, 2, 3)] == [1, 1, site.count("held.retries") - 2]
 
@@ -112,8 +109,7 @@ def test_a_chord_waits_for_a_postponed_task_which_keeps_its_original_arguments(s
     header = [site.app.signature("pay_in_cents", [name, {"amount": 1}]) for name in ("chord", "free")]
     result = chord(header, site.app.signature("total"), app=site.app).delay()
     wait_until(lambda: site.count("chord.retries") >= 2, WAIT_S)
-    resolution = {"key": "chord", "as": "retry", "reason": "test"}
-    httpx.post(f"{demo.eu}/v1/topics/{site.topic}/records/resolve", json=resolution).raise_for_status()
+    resolve_as_retry(demo.eu, site.topic, "chord")
     assert result.get(WAIT_S) == 200
 
 
@@ -125,8 +121,7 @@ def test_a_postponed_task_survives_a_refused_copy_and_a_failing_result_backend(s
     (site.directory / fault).touch()
     site.app.send_task(task, [key])
     wait_until(lambda: site.count(f"{fault}.happened") > before, WAIT_S)
-    resolution = {"key": key, "as": "retry", "reason": "test"}
-    httpx.post(f"{demo.eu}/v1/topics/{site.topic}/records/resolve", json=resolution).raise_for_status()
+    resolve_as_retry(demo.eu, site.topic, key)
     site.expect(f"{key}.effects")
 
 

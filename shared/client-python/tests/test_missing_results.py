@@ -1,8 +1,11 @@
 """What a decorated function says when a duplicate cannot get its result."""
 
+import json
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
+from testkit import DEDUP_BIN, run
 
 from dedup_client import ResultUnavailable
 
@@ -75,3 +78,14 @@ def test_a_key_that_an_operator_has_resolved(consumer, hold_topic):
     with pytest.raises(ResultUnavailable, match="an operator resolved") as raised:
         function("a")
     assert "expired" not in str(raised.value)
+
+
+@pytest.mark.parametrize("result", ['{"a":1}', "null"])
+def test_a_duplicate_gets_the_result_that_an_operator_has_stored(consumer: Any, hold_topic: str, result: str) -> None:
+    consumer.topic = hold_topic
+    function = consumer.decorate(None)(lambda name: 1 / 0)
+    with pytest.raises(ZeroDivisionError):
+        function("a")
+    key = "--url", consumer.url, "--topic", hold_topic, "--group", consumer.group, "a"
+    run(DEDUP_BIN, "keys", "resolve", *key, "--as", "succeeded", "--reason", "it was paid", "--result", result)
+    assert function("a") == json.loads(result)

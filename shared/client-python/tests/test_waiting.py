@@ -14,7 +14,7 @@ from dramatiq.threading import raise_thread_exception
 from faulty import Switched, lose_reply, pass_on, reply, unavailable
 from inbox_fixtures import on_postgres, with_each_framework
 from testkit import TIMEOUT_S, wait_until
-from web_support import new_topic
+from web_support import new_topic, resolve_as_retry
 
 from dedup_client import Advice, AsyncClient, Claim, Client, Grant, PayloadMismatch, ResultUnavailable, RetryLater, _waiting, idempotent
 
@@ -95,7 +95,7 @@ def test_only_wait_waits_for_a_key_in_doubt(decorate, demo, client, service, top
     with pytest.raises(RetryLater, match="in_doubt"):
         decorate(when_blocked="wait_unless_in_doubt")("k")
     await_polls(service, call := in_thread(decorate(when_blocked="wait"), "k"))
-    httpx.post(f"{demo.eu}/v1/topics/{topic}/records/resolve", json={"key": "k", "as": "retry", "reason": "test"}).raise_for_status()
+    resolve_as_retry(demo.eu, topic, "k")
     assert call.result(TIMEOUT_S) == "paid"
 
 

@@ -21,6 +21,12 @@ def new_topic(client, **policy):
     return topic
 
 
+def resolve_as_retry(url: str, topic: str, key: str) -> None:
+    with httpx.Client(base_url=f"{url}/v1/topics/{topic}/records", trust_env=False) as http:
+        fence = http.post("lookup", json={"key": key}).raise_for_status().json()["home"]["record"]["fence"]
+        http.post("resolve", json={"key": key, "as": "retry", "fence": fence, "reason": "it was not paid"}).raise_for_status()
+
+
 def resolve_as_succeeded(url, topic, key):
     resolution = {"key": key, "as": "succeeded", "reason": "it was paid"}
     httpx.post(f"{url}/v1/topics/{topic}/records/resolve", json=resolution, trust_env=False).raise_for_status()

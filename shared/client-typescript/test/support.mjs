@@ -58,6 +58,13 @@ export const lookUp = async (topic, key) => (await rest(`/v1/topics/${topic}/rec
 export const state = async (topic, key) => (await lookUp(topic, key)).state;
 export const reaches = (topic, key, expected) => until(async () => (await state(topic, key)) === expected);
 
+/** Resolves the key's current attempt. */
+export async function resolve(topic, key, as, options) {
+  const { fence } = (await lookUp(topic, key)).record;
+  const request = { key, as, fence, reason: 'test', ...options };
+  assert.equal((await rest(`/v1/topics/${topic}/records/resolve`, request)).status, 200);
+}
+
 export async function until(condition) {
   for (const deadline = Date.now() + 60_000; !(await condition()); await setTimeout(20)) {
     assert(Date.now() < deadline, `timed out waiting for ${condition}`);

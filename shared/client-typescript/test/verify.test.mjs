@@ -3,13 +3,12 @@ import { createRequire } from 'node:module';
 import test from 'node:test';
 import { happened, idempotent, NoEffect, notHappened, PermanentFailure } from 'dedup-client';
 import { InMemoryDedup } from 'dedup-client/testing';
-import { client, connect, never, newTopic, raise, relay, REQUIRED, rest, state, until } from './support.mjs';
+import { client, connect, never, newTopic, raise, relay, REQUIRED, resolve, state, until } from './support.mjs';
 
 const AT_ONCE = { verifyAfterMs: 0 };
 const WAIT = { whenBlocked: 'wait' };
 const fail = () => raise(new Error('connection reset'));
 const attempt = (work) => work.attempt;
-const resolve = (topic, as) => rest(`/v1/topics/${topic}/records/resolve`, { key: 'a', as, reason: 'test' });
 
 /** Returns a topic in which these keys are in doubt. */
 async function topicInDoubt(keys = ['a'], policy = {}) {
@@ -101,14 +100,14 @@ test('a waiting call verifies again after a failure', async () => {
 
 test('a waiting call notices an operator before the key has settled', async () => {
   const topic = await topicInDoubt();
-  const waiting = connect({ onWarning: () => resolve(topic, 'succeeded') });
+  const waiting = connect({ onWarning: () => resolve(topic, 'a', 'succeeded') });
   assert((await waiting.processOnce(topic, 'a', never, { ...WAIT, verify: never })).duplicate);
 });
 
 test("a waiting call follows an operator's decision that overtakes its verification", async () => {
   for (const answer of [notHappened(), happened('found')]) {
     const topic = await topicInDoubt();
-    const verify = () => resolve(topic, 'failed').then(() => answer);
+    const verify = () => resolve(topic, 'a', 'failed', { force: true }).then(() => answer);
     const processing = client.processOnce(topic, 'a', never, { ...WAIT, ...AT_ONCE, verify });
     await assert.rejects(processing, { code: 'permanent-failure' });
   }

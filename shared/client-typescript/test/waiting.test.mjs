@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import test from 'node:test';
 import { Client, idempotent, NoEffect } from 'dedup-client';
 import { claim, client, connect, lookUp, never, newTopic, OUTAGE, raise } from './support.mjs';
-import { reaches, relay, rest, state, until } from './support.mjs';
+import { reaches, relay, resolve, rest, state, until } from './support.mjs';
 
 const WAIT = { whenBlocked: 'wait' };
 
@@ -44,7 +44,7 @@ test('a wait', { concurrency: true }, async (t) => {
     const { waiter, logged } = logging();
     const call = waiter.processOnce(topic, 'a', () => 'paid', WAIT);
     await logged(/in_doubt/);
-    await rest(`/v1/topics/${topic}/records/resolve`, { key: 'a', as: 'retry', reason: 'test' });
+    await resolve(topic, 'a', 'retry');
     assert.equal((await call).value, 'paid');
   });
 

@@ -128,7 +128,8 @@ class EveryAnswer(Way):
             # After any other exception, the topic would hold the order instead of using up its attempts.
             raise NoEffect("the bank is closed")
         if name == "stolen" and ROWS["409 `lease-lost`"] not in self.noted():
-            self.operate("records/force-release", key=work.grant.key, fence=work.grant.fence)
+            # A force-release would leave the key in doubt.
+            self.operate("records/resolve", key=work.grant.key, fence=work.grant.fence, force=True, **{"as": "retry"})
             return True
         return False
 
@@ -145,7 +146,7 @@ class EveryAnswer(Way):
         if name.startswith("outage"):
             self.charges.kill_home()
 
-    def operate(self, call: str, **what: str) -> None:
+    def operate(self, call: str, **what: object) -> None:
         self.request("POST", f"topics/{self.topic}/{call}", json={**what, "group": "billing", "reason": "test"})
 
     def request(self, method: str, path: str, **options: Any) -> Any:

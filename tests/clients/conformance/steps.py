@@ -233,8 +233,10 @@ class Run:
         assert record.get("result", {}).get("body") == result, f"the next claim got {record}"
 
     def step_resolve(self, outcome: str) -> None:
-        fence = self.call_topic("records/lookup", key=self.service_key())["home"]["record"]["fence"]
-        self.resolution = {"key": self.service_key(), "as": outcome, "fence": fence, "reason": "conformance"}
+        """Overrules a running verification."""
+        record = self.call_topic("records/lookup", key=self.service_key())["home"]["record"]
+        guards = {"fence": record["fence"], "force": "verification" in record}
+        self.resolution = {"key": self.service_key(), "as": outcome, "reason": "conformance", **guards}
         assert "replayed" not in self.call_topic("records/resolve", **self.resolution)
 
     def step_resolve_again(self, _: bool) -> None:

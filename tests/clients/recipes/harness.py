@@ -48,7 +48,8 @@ class Recipe:
         """Needs the policy `on_failure: hold`. Returns a function that allows another attempt."""
         self.claim(order, release_kind="failed")()
         key = {"key": self.queue.dedup_key(order), "group": self.queue.group}
-        resolution = key | {"as": "retry", "reason": "not charged"}
+        fence = call(f"{self._topic}/records/lookup", key)["home"]["record"]["fence"]
+        resolution = key | {"as": "retry", "fence": fence, "reason": "not charged"}
         return lambda: call(f"{self._topic}/records/resolve", resolution)
 
     def state(self, order: str) -> str:

@@ -27,6 +27,11 @@ async function run(key, owner) {
 const hold = async (key, owner) => call('claims/release', { claim_token: await run(key, owner), note: 'gateway timeout' });
 const complete = async (key) => call('claims/complete', { claim_token: await run(key), outcome: 'succeeded' });
 
+async function resolveAsRetry(key) {
+  const { fence } = (await call(`topics/${TOPIC}/records/lookup`, { key })).home.record;
+  await call(`topics/${TOPIC}/records/resolve`, { key, fence, as: 'retry', reason: 'by a colleague' });
+}
+
 async function timesAudited(reason) {
   const { entries, incomplete } = await get(`audit?topic=${TOPIC}&limit=1000`);
   assert.deepEqual(incomplete, []);
@@ -36,7 +41,7 @@ async function timesAudited(reason) {
 /** Each action on one key, with the state that it needs and the result that the console reports. */
 const ACTIONS = [
   { name: 'Resolve', prepare: hold, offered: ['Resolve…'], result: /^Resolved\. The work should be retried/ },
-  { name: 'Force-release', prepare: run, offered: ['Resolve…', 'Force-release…'], result: /^Released attempt 1\./ },
+  { name: 'Force-release', prepare: run, offered: ['Resolve…', 'Force-release…'], result: /^Released attempt 1\. The key is now in doubt/, holds: true },
   { name: 'Forget', prepare: complete, offered: ['Forget…'], result: /^Forgotten/ },
 ];
 
@@ -107,7 +112,7 @@ const steps = {
         await doubleClickOnSlowHome(page, submitButton(page));
         assert.match(await page.locator('.notice').first().innerText(), action.result);
       });
-      assert.equal(firsts, 1, action.name);
+      assert.equal(firsts, action.holds ? 0 : 1, action.name);
       assert.equal(await timesAudited(reason), 1, action.name);
     }
   },
@@ -118,6 +123,7 @@ const steps = {
       await confirm(page, action, key, reason);
       await follow(page, submitButton(page));
       assert.match(await page.locator('.notice').first().innerText(), action.result);
+      if (action.holds) await resolveAsRetry(key);
       const claim_token = await run(key);
       await reload(page);
       assert.match(await page.locator('.notice').first().innerText(), action.result);

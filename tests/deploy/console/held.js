@@ -57,7 +57,8 @@ async function hold(claims, topic = 'charges') {
 }
 
 async function resolve({ key, group }, as) {
-  const { counts } = await call('topics/charges/records/resolve/batch', { as, reason: 'by a colleague', items: [{ key, group }] });
+  const { fence } = (await call('topics/charges/records/lookup', { key, group })).home.record;
+  const { counts } = await call('topics/charges/records/resolve/batch', { as, reason: 'by a colleague', items: [{ key, group, fence }] });
   assert.equal(counts.resolved, 1);
 }
 

@@ -126,8 +126,10 @@ class Scenarios:
         )
         self.refunds.stop()
         assert not lines(self.refunds, "charged")
-        resolution = {"key": "doubtful", "as": "retry", "reason": "never charged"}
-        post(self.dedup, "topics/refunds/records/resolve", group="billing", **resolution)
+        key = {"key": "doubtful", "group": "billing"}
+        fence = post(self.dedup, "topics/refunds/records/lookup", **key)["home"]["record"]["fence"]
+        resolution = key | {"as": "retry", "fence": fence, "reason": "never charged"}
+        post(self.dedup, "topics/refunds/records/resolve", **resolution)
         self.refunds.start()
         wait_for(self.refunds, "charged doubtful: 6")
         passed("an in-doubt message is postponed, survives SIGTERM, and runs once it is resolved")

@@ -113,7 +113,10 @@ class Run:
         return [claim for claim in claims if claim["state"] in ("in_progress", "in_doubt")]
 
     def resolve_as_retry(self) -> None:
-        items = [{"record": claim["record"]} for claim in self.unfinished_claims()]
+        items = [
+            {"record": claim["record"], "fence": claim["fence"]}
+            for claim in self.unfinished_claims()
+        ]
         body = {"as": "retry", "reason": "the gateway has no charge", "items": items}
         if items:
             path = f"/v1/topics/{self._topic}/records/resolve/batch"

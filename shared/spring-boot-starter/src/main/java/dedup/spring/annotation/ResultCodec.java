@@ -142,7 +142,7 @@ final class ResultCodec {
             throw unavailable(
                     duplicate.resultDropped()
                             ? "has expired or was too large for the service to store"
-                            : "was never stored: an operator resolved the key, or the first call did not or could not store it");
+                            : "was never stored: an operator resolved the key without one, or the first call did not or could not store it");
         }
         if (TEXT.equals(stored.mediaType()) && type.isTypeOrSuperTypeOf(String.class)) return stored.text();
         if (BYTES.equals(stored.mediaType()) && type.isTypeOrSuperTypeOf(byte[].class)) return stored.body();

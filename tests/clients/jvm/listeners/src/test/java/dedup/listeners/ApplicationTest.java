@@ -195,6 +195,9 @@ abstract class ApplicationTest {
     void operate(String action, Map<String, Object> fields) {
         Map<String, Object> body = new HashMap<>(fields);
         body.put("reason", "test");
+        if (action.equals("resolve") || fields.containsKey("force")) {
+            body.put("fence", Servers.currentFence(name, (String) fields.get("key"), (String) fields.get("group")));
+        }
         URI url = URI.create(Servers.variable("DEDUP_URL") + "/v1/topics/" + name + "/records/" + action);
         HttpRequest request = HttpRequest.newBuilder(url)
                 .header("Content-Type", "application/json")

@@ -9,6 +9,7 @@ import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.util.Map;
 import java.util.Objects;
 import javax.sql.DataSource;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -43,9 +44,16 @@ final class Servers {
         return pool;
     }
 
+    /** A null group is the default group. */
+    static String currentFence(String topic, String key, String group) {
+        Map<?, ?> home = (Map<?, ?>) DEDUP.lookup(topic, key, group).get("home");
+        return (String) ((Map<?, ?>) home.get("record")).get("fence");
+    }
+
     static void resolveAsRetry(String topic, String key) {
         URI uri = URI.create(variable("DEDUP_URL") + "/v1/topics/" + topic + "/records/resolve");
-        String body = "{\"key\":\"" + key + "\",\"as\":\"retry\",\"reason\":\"test\"}";
+        String body = "{\"key\":\"%s\",\"as\":\"retry\",\"fence\":\"%s\",\"reason\":\"test\"}"
+                .formatted(key, currentFence(topic, key, null));
         HttpRequest request = HttpRequest.newBuilder(uri)
                 .header("content-type", "application/json")
                 .POST(HttpRequest.BodyPublishers.ofString(body))
