@@ -116,7 +116,8 @@ def test_examples_are_valid(name, tmp_path):
 
 
 def test_the_output_of_dedup_init_is_valid(tmp_path):
-    subprocess.run([DEDUP, "init", "--region", "eu=pg.eu.example.net"], cwd=tmp_path, check=True)
+    options = "--region=eu=pg.eu.example.net", "--plain-http", "--admin-listen=0.0.0.0:9090"
+    subprocess.run([DEDUP, "init", *options], cwd=tmp_path, check=True)
     assert_valid({"config": (tmp_path / "deployment/eu/eu.toml").read_text()}, tmp_path)
 
 

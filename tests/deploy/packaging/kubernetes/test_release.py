@@ -33,7 +33,8 @@ class Deployment(Release):
         self.authority = Authority(self.directory / "listener-ca")
         self.callers = Authority(self.directory / "callers-ca")
         self.is_secure = False
-        run(DEDUP, "init", f"--region=eu=127.0.0.1:{postgres.port}", cwd=self.directory)
+        listeners = "--plain-http", "--admin-listen=0.0.0.0:9090"
+        run(DEDUP, "init", f"--region=eu=127.0.0.1:{postgres.port}", *listeners, cwd=self.directory)
         run(*postgres.psql("postgres"), f"--file={self.directory}/deployment/eu/bootstrap.sql")
         self.admin = (self.directory / "deployment/ops.token").read_text().strip()
         self.values = {"replicas": 1, "monitoring": {"operator": True}}

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 import pytest
-from testkit import Instance, Postgres, free_port, wait_until
+from testkit import Instance, free_port, wait_until
 
 from certificates import Authority
 from machine import Machine
@@ -24,8 +24,6 @@ MOCK_AWS = '#!/bin/sh\nfor login; do :; done\ncat "/root/$login"\n'
 
 @dataclass
 class Region:
-    """The result of the steps that `dedup init` prints, before the units start."""
-
     machine: Machine
     postgres: TlsPostgres
     api: Instance
@@ -63,28 +61,36 @@ class Region:
             setpriv --reuid $1 --regid $2 --groups $3 sh -c 'test ! -r {path} || echo yes'""")
 
 
-def initialize(machine: Machine, postgres: Postgres, api: Instance, admin: Instance) -> None:
-    server = f"postgres://postgres@127.0.0.1:{postgres.port}/postgres"
-    machine.sh(f"dedup init --region 'eu={server}?sslrootcert=/etc/dedup/ca.pem'")
+def run_init(region: Region, options: str) -> str:
+    """Runs `dedup init` and its first step, which needs psql. Returns the printed steps."""
+    machine, postgres = region.machine, region.postgres
+    server = f"postgres://postgres@127.0.0.1:{postgres.port}/postgres?sslrootcert=/etc/dedup/ca.pem"
+    steps = machine.sh(f"""
+        dedup init --region 'eu={server}' --admin-listen 127.0.0.1:{region.admin.port} {options}
+        sed -i 's/0.0.0.0:8080/127.0.0.1:{region.api.port}/' deployment/eu/eu.toml""")
     bootstrap = machine.root / "root/deployment/eu/bootstrap.sql"
     postgres.execute("postgres", f"\\include {bootstrap}")
-    machine.sh(f"""
-        cd deployment/eu
-        sed -i 's/0.0.0.0:8080/127.0.0.1:{api.port}/' eu.toml
-        sed -i 's/0.0.0.0:9090/127.0.0.1:{admin.port}/' eu.toml
-        (set -a; . ./owner.env; dedup migrate --config eu.toml --owner dedup_owner)
-        install -D -m 644 eu.toml /etc/dedup/eu.toml
-        install -m 600 eu.env eu.janitor.env /etc/dedup""")
+    return steps
 
 
 @pytest.fixture
-def region() -> Iterator[Region]:
+def empty_region() -> Iterator[Region]:
     with TlsPostgres() as postgres, Machine() as machine:
-        region = Region(machine, postgres, Instance(free_port()), Instance(free_port()))
         machine.write("/etc/dedup/ca.pem", postgres.authority.certificate.read_text())
-        initialize(machine, postgres, region.api, region.admin)
-        yield region
+        yield Region(machine, postgres, Instance(free_port()), Instance(free_port()))
         print(machine.sh("journalctl --no-pager --lines 40 --unit 'dedup*'"))
+
+
+@pytest.fixture
+def region(empty_region: Region) -> Region:
+    """The result of the steps that `dedup init --plain-http` prints, before the units start."""
+    run_init(empty_region, "--plain-http")
+    empty_region.machine.sh("""
+        cd deployment/eu
+        (set -a; . ./owner.env; dedup migrate --config eu.toml --owner dedup_owner)
+        install -D -m 644 eu.toml /etc/dedup/eu.toml
+        install -m 600 eu.env eu.janitor.env /etc/dedup""")
+    return empty_region
 
 
 def issue_server_certificate(region: Region, authority: Authority) -> bytes:
@@ -106,6 +112,27 @@ def wait_for_certificate(region: Region, certificate: bytes) -> None:
 def enable_tls(region: Region) -> None:
     [table] = code_blocks("access.md", "TLS", "toml")
     region.machine.sh("cat >>/etc/dedup/eu.toml", stdin=table)
+
+
+def test_the_steps_of_dedup_init_serve_the_api_over_tls(empty_region: Region) -> None:
+    region, machine = empty_region, empty_region.machine
+    authority = Authority(machine.directory / "ca")
+    for file in authority.issue("localhost"):
+        shutil.copy(file, machine.root / "root")
+    shutil.copy(authority.certificate, machine.root / "root/ca.crt")
+    steps = run_init(region, "--certificate tls.crt --key tls.key").splitlines()
+    _psql, *install, create_topics = [line for line in steps if line.startswith(" ")]
+
+    machine.sh("\n".join(install))
+    wait_until(region.admin.is_ready, 60, "the instance")
+    address = f"localhost:{region.api.port}"
+    accepted = machine.sh(f"""
+        export SSL_CERT_FILE=/root/ca.crt DEDUP_TOKEN=$(cat deployment/ops.token)
+        {create_topics.replace("HOST:8080", address)} >/dev/null
+        echo eu:a | dedup filter --url https://{address} --topic orders""")
+    assert accepted == "eu:a"
+    assert region.can_read("dedup@eu", "/etc/dedup/tls/tls.key")
+    assert not region.can_read("dedup-janitor@eu", "/etc/dedup/tls/tls.key")
 
 
 # Seen to fail without SupplementaryGroups, without chgrp, and without the timer.
