@@ -101,8 +101,7 @@ fn slow_a_copy_of_one_home_is_separate_from_the_original() {
         let copy = Restored::new(&testbed, &["eu"]).await;
 
         // The original gets no requests meanwhile.
-        let plan = copy.recover("eu", "--dry-run").await;
-        assert!(plan.contains("seems to be still serving") && plan.contains("--as-copy"), "{plan}");
+        error_of(&mut copy.command("recover --owner dedup_owner --home eu"), &["still serving", "--as-copy", "Nothing was changed"]).await;
         let on_original = ["recover", "--owner", "dedup_owner", "--home", "eu"];
         assert!(!stdout_of(dedup(&testbed, &on_original).arg("--dry-run")).await.contains("still serving"));
         error_of(dedup(&testbed, &on_original).arg("--as-copy"), &["may be the original", "Nothing was changed"]).await;
@@ -127,6 +126,20 @@ fn slow_a_copy_of_one_home_is_separate_from_the_original() {
         let (passes, report) = outcome(&mut dedup(&testbed, &["doctor"])).await;
         assert!(passes && !report.contains("may be lost"), "{report}");
         drop(instance);
+        testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn slow_a_copy_that_archives_its_wal_needs_an_archive_of_its_own() {
+    run(async {
+        let mut options = original_options(&["eu"]);
+        let settings = [("archive_mode", "on"), ("archive_command", "true"), ("wal_level", "replica")];
+        options.postgres_settings.extend(settings.map(|(name, value)| (name.into(), value.into())));
+        let testbed = Testbed::start(options).await.unwrap();
+        let copy = Restored::new(&testbed, &["eu"]).await;
+        error_of(&mut copy.command("recover --owner dedup_owner --home eu --as-copy"), &["archive_mode", "Nothing was changed"]).await;
+        assert!(copy.recover("eu", "--as-copy --own-wal-archive").await.contains("belongs to the copy"));
         testbed.stop().await.unwrap();
     });
 }

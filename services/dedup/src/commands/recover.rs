@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use dedup_maintenance::Session;
-use dedup_maintenance::recover::{Recovered, Recovery, RecoveryPlan, separate};
+use dedup_maintenance::recover::{Purpose, Recovered, Recovery, RecoveryPlan, separate};
 use dedup_runtime::output::print_line;
 use dedup_store::upgrade_schema;
 
@@ -24,8 +24,8 @@ the server that it changes, the other candidates, and the period whose keys may 
 confirmation. It copies back the records of a move that the home has missed, raises its epoch, and invalidates its cached records.
 A home that has lost nothing and cannot repeat a fence keeps its epoch.
 
-To test a backup, pass --as-copy for each restored home, before you start any instance on it. Without it, recovering a copy
-suspends the original.
+To test a backup, pass --as-copy for each restored home, before you start any instance on it. Without it, the command fails
+if it sees that another database still serves the home, because the recovery would suspend that one.
 
 Instances can keep running. Repeating the command is safe. Without --config, it uses the running `dedup start`.
 
@@ -53,6 +53,9 @@ pub struct RecoverArgs {
     /// Make the restored home part of a separate deployment, which cannot affect the original through its homes or a shared Redis
     #[arg(long, requires = "config")]
     as_copy: bool,
+    /// Confirm that the copy's Postgres, which has archive_mode on, does not write to the original's WAL archive
+    #[arg(long, requires = "as_copy")]
+    own_wal_archive: bool,
     /// Print the plan without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -72,7 +75,8 @@ pub async fn run(args: RecoverArgs) -> anyhow::Result<ExitCode> {
     if !args.as_copy {
         ownership::check_targets(&config, &logins, |other| other.name == name).await?;
     }
-    let plan = RecoveryPlan::read(logins, redis.as_ref(), args.as_copy).await;
+    let purpose = if args.as_copy { Purpose::Copy { has_own_wal_archive: args.own_wal_archive } } else { Purpose::Original };
+    let plan = RecoveryPlan::read(logins, redis.as_ref(), purpose).await;
     let RecoveryPlan { logins, redis_positions, lines } = plan.with_context(|| format!("home {name}"))?;
     lines.iter().for_each(|line| print_line(format!("{name}: plan: {line}")));
     if args.dry_run {

@@ -59,8 +59,13 @@ async fn lineage(login: &HomeLogin) -> Option<Option<Lineage>> {
 }
 
 /// Returns the lines that the printed recovery plan adds for a copy. Fails if instances use the database, because it may then be the
-/// original.
-pub(super) async fn plan(owner: &Client, stored: &StoredState, others: &[HomeLogin]) -> Result<Vec<String>, Error> {
+/// original, or if it may write to the original's WAL archive.
+pub(super) async fn plan(
+    owner: &Client,
+    stored: &StoredState,
+    others: &[HomeLogin],
+    has_own_wal_archive: bool,
+) -> Result<Vec<String>, Error> {
     // `dedup.feeds` has instances' heartbeats. A restored database that has not served yet (`is_reopened`) still has its original's.
     let sql = "SELECT (SELECT string_agg(DISTINCT instance, ', ') FROM dedup.feeds WHERE heard_ms > dedup.now_ms() - 10000),
                       current_setting('archive_mode') <> 'off' /* dedup: recover */";
@@ -70,6 +75,15 @@ pub(super) async fn plan(owner: &Client, stored: &StoredState, others: &[HomeLog
             "instances are using this database ({instances}), so it may be the original. Check that [[homes]] names the copy, \
              and stop the copy's instances. Nothing was changed"
         )));
+    }
+    // A restored server has its original's `archive_command`, and equal commands can still write to different places.
+    if row.try_get(1)? && !has_own_wal_archive {
+        return Err(Error::Refused(
+            "archive_mode is on. If this server writes to the original's WAL archive, the original's next restore follows the copy's \
+             timeline and loses keys. Restart it with archive_mode = off, and remove from that archive what it has written. If it has an \
+             archive of its own, as at a managed provider, pass --own-wal-archive. Nothing was changed"
+                .into(),
+        ));
     }
     let mut lines = vec!["it makes this database part of a copy, which no longer works together with the original's homes".to_owned()];
     let lineages = join_all(others.iter().map(lineage)).await;
@@ -81,12 +95,5 @@ pub(super) async fn plan(owner: &Client, stored: &StoredState, others: &[HomeLog
             login.name
         )
     }));
-    if row.try_get(1)? {
-        lines.push(
-            "warning: archive_mode is on. If this server writes to the original's WAL archive, the original's next restore \
-             follows the copy's timeline and loses keys"
-                .to_owned(),
-        );
-    }
     Ok(lines)
 }

@@ -20,7 +20,7 @@ use dedup_store::ownership::{HomeLogin, Report, StoredState, Survey, read_state}
 use serde_json::json;
 
 pub use self::copy::{join_copy, separate};
-pub use self::plan::{LossReport, RecoveryPlan};
+pub use self::plan::{LossReport, Purpose, RecoveryPlan};
 use crate::{Error, Session, check_hosts, reshard};
 
 /// Running instances reconnect within this time, and report what they know of the home.

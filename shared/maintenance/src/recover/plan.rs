@@ -61,6 +61,18 @@ impl fmt::Display for LossReport {
     }
 }
 
+/// What the restored database becomes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// The deployment's home.
+    Original,
+    /// Part of a separate deployment (`--as-copy`).
+    Copy {
+        /// Whether the operator has confirmed that its server does not write to the original's WAL archive.
+        has_own_wal_archive: bool,
+    },
+}
+
 /// The plan of one recovery.
 pub struct RecoveryPlan {
     /// The logins of all homes. That of the recovered home reaches only the server that the plan describes.
@@ -72,12 +84,13 @@ pub struct RecoveryPlan {
 }
 
 impl RecoveryPlan {
-    /// Plans the recovery of the home that comes first in `logins`. With `as_copy` (`--as-copy`), the plan ignores what the other homes and
-    /// Redis know.
+    /// Plans the recovery of the home that comes first in `logins`. For a copy, the plan ignores what the other homes and Redis know.
     ///
     /// # Errors
-    /// The home has no primary or several, a restore is still running, the epoch cannot rise, or a supposed copy is in use.
-    pub async fn read(mut logins: Vec<HomeLogin>, redis: Option<&HotSettings>, as_copy: bool) -> Result<Self, Error> {
+    /// The home has no primary or several, a restore is still running, the epoch cannot rise, a supposed copy is in use, or
+    /// the recovery could harm an original that is in service.
+    pub async fn read(mut logins: Vec<HomeLogin>, redis: Option<&HotSettings>, purpose: Purpose) -> Result<Self, Error> {
+        let as_copy = purpose != Purpose::Original;
         let hosts = Hosts::read(&logins[0], logins[0].service.connect_time()).await;
         if let Some(conflict) = hosts.conflict() {
             return Err(Error::Refused(format!("{}; {}. Nothing was changed", conflict.what, conflict.advice)));
@@ -102,13 +115,13 @@ impl RecoveryPlan {
         }
 
         let mut lines = vec![format!("the recovery changes the database on {}", primary.describe())];
-        if as_copy {
-            lines.extend(copy::plan(&client, &primary.stored, &logins[1..]).await?);
+        if let Purpose::Copy { has_own_wal_archive } = purpose {
+            lines.extend(copy::plan(&client, &primary.stored, &logins[1..], has_own_wal_archive).await?);
         } else if let Some(server) = original::serving_server(&primary.stored, &survey.map, &logins, redis).await {
-            lines.push(format!(
-                "warning: the original home seems to be still serving on {server}, and this recovery would suspend it. \
-                 To test a backup, pass --as-copy instead"
-            ));
+            return Err(Error::Refused(format!(
+                "another database is still serving this home, on {server}, and the recovery would suspend it. To test a backup, pass \
+                 --as-copy. To replace that database, stop it or its instances first. Nothing was changed"
+            )));
         }
         lines.extend(others.map(|other| format!("the listed host {other}")));
         lines.extend(survey.unreachable.iter().map(|(name, why)| format!("home {name} cannot be read, and may know more: {why}")));
