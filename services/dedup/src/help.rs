@@ -45,7 +45,7 @@ const EXAMPLES: [&str; 38] = [
     "import --config eu.toml --topic payments keys.txt",
     "export --config eu.toml --output eu.jsonl",
     "reshard --config eu.toml --owner dedup_owner --prefix eu",
-    "init --region eu=pg-eu.example.net --region us=pg-us.example.net",
+    "init --region eu=pg-eu.example.net --region us=pg-us.example.net --certificate tls.crt --key tls.key",
     "migrate --config eu.toml",
     "token new",
     "check-config --config eu.toml",

@@ -1,6 +1,7 @@
 //! `dedup init`: generates the files and secrets of a new deployment, and prints the steps to start its regions.
 
 mod files;
+mod listeners;
 mod prompt;
 mod region;
 mod steps;
@@ -17,6 +18,7 @@ use dedup_runtime::{Config, Environment, WholeFile, variable};
 
 pub(super) use self::prompt::prompt_line;
 use dedup_runtime::output::print_line;
+use listeners::{ListenerArgs, Listeners};
 use region::{Region, named};
 
 /// Options of `dedup init`.
@@ -35,10 +37,12 @@ pub struct InitArgs {
     /// A region and its Redis URL (redis:// or rediss://); repeat for each region that has Redis
     #[arg(long, value_name = "NAME=URL", requires = "regions")]
     redis: Vec<String>,
+    #[command(flatten)]
+    listeners: ListenerArgs,
 }
 
 /// Writes the files and prints the steps.
-pub fn run(args: InitArgs) -> anyhow::Result<ExitCode> {
+pub fn run(mut args: InitArgs) -> anyhow::Result<ExitCode> {
     let region = |text: &String| named("--region", text).and_then(|(name, address)| Region::new(name, address));
     let mut regions = args.regions.iter().map(region).collect::<anyhow::Result<Vec<_>>>()?;
     for text in &args.redis {
@@ -49,11 +53,15 @@ pub fn run(args: InitArgs) -> anyhow::Result<ExitCode> {
     if regions.is_empty() {
         ensure!(std::io::stdin().is_terminal(), "no regions given; pass --region NAME=HOST for each region");
         regions = prompt::regions()?;
+        if !args.listeners.has_choice() {
+            prompt::certificate(&mut args.listeners)?;
+        }
     }
     let names: BTreeSet<&str> = regions.iter().map(|region| region.name.as_str()).collect();
     ensure!(names.len() == regions.len(), "duplicate region name; give each region a unique name");
 
-    let files = files::all(&regions)?;
+    let listeners = args.listeners.read()?;
+    let files = files::all(&regions, &listeners)?;
     // Validate with only the secret, because other settings in the environment belong to some other instance.
     let secret: Environment = variable(SECRET_ENV).into_iter().map(|secret| (SECRET_ENV, secret)).collect();
     for (path, text) in files.iter().filter(|(path, _)| is_config(path)) {
@@ -62,7 +70,7 @@ pub fn run(args: InitArgs) -> anyhow::Result<ExitCode> {
         }
     }
     write(&args.to, &files)?;
-    steps::of(&args.to, &regions).iter().for_each(print_line);
+    steps::of(&args.to, &regions, listeners.pem.is_some()).iter().for_each(print_line);
     Ok(ExitCode::SUCCESS)
 }
 

@@ -206,7 +206,7 @@ fn init_takes_urls_and_host_lists_and_never_shows_a_password() {
         let dir = tempfile::tempdir().unwrap();
         let init = |to: &str, args: &[&str]| {
             let mut command = dedup_command();
-            command.args(["init", "--to", to]).args(args).current_dir(dir.path());
+            command.args(["init", "--plain-http", "--to", to]).args(args).current_dir(dir.path());
             command
         };
         let url = "eu=postgresql://doadmin:secretpw@db.example.net:25060/defaultdb?sslmode=require";

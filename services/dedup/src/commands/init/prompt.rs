@@ -4,7 +4,7 @@ use std::io::Write;
 
 use anyhow::ensure;
 
-use super::Region;
+use super::{ListenerArgs, Region};
 
 /// Prompts for the regions, and returns them in the order entered.
 pub fn regions() -> anyhow::Result<Vec<Region>> {
@@ -19,6 +19,16 @@ pub fn regions() -> anyhow::Result<Vec<Region>> {
         regions.push(region);
     }
     Ok(regions)
+}
+
+/// Prompts for the API's certificate and key, or for the choice of plain HTTP.
+pub fn certificate(listeners: &mut ListenerArgs) -> anyhow::Result<()> {
+    let entered = prompt_line("PEM file with the API's certificate (or plain-http, if a load balancer encrypts the traffic)")?;
+    listeners.plain_http = entered == "plain-http";
+    if !listeners.plain_http && !entered.is_empty() {
+        (listeners.certificate, listeners.key) = (Some(entered.into()), Some(prompt_line("PEM file with its private key")?.into()));
+    }
+    Ok(())
 }
 
 /// Prints a prompt, and returns the trimmed line that the user enters.
