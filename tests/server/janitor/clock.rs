@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use dedup_testbed::wait_until;
 use serde_json::json;
 
 use super::crashes::wait_for_log;
 use crate::cold::{Cold, cold_duplicate};
-use crate::support::api::{check, topic_with};
+use crate::support::api::{check, metrics, series, topic_with};
 use crate::support::harness::run;
 
 const DAY_MS: i64 = 86_400_000;
@@ -62,6 +63,33 @@ fn a_long_downtime_delays_maintenance_by_one_hold() {
         reboot(&mut cold, HOLD_MS / 2).await;
         cold.wait_until_idle().await;
         assert_eq!(cold.archives().await, 0);
+        cold.testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn maintenance_stays_paused_and_alerts_while_the_clocks_disagree() {
+    run(async {
+        let (mut cold, topic) = with_archive().await;
+        cold.janitor().kill9().await;
+        let config = std::fs::read_to_string(cold.janitor().config_path()).unwrap();
+        std::fs::write(cold.janitor().config_path(), config.replace("clock_hold_ms = 0", "clock_hold_ms = 1")).unwrap();
+        cold.move_clock(YEAR_MS).await;
+        cold.janitor().start().await.unwrap();
+        // The hold is over once a later round has cleared it.
+        cold.wait_for("SELECT jumped_ms IS NULL AND seen_ms > dedup.now_ms() - 3600000 FROM dedup.janitor_clock").await;
+        cold.wait_for("SELECT EXISTS (SELECT FROM dedup.janitor_failures WHERE task = 'clock')").await;
+        wait_until("the alert's gauge is set", Duration::from_secs(60), || async {
+            let text = metrics(&cold.url()).await;
+            if series(&text, "dedup_janitor_task_failing", &[r#"task="clock""#]) == 1.0 { Ok(()) } else { Err(text) }
+        })
+        .await;
+        assert!(cold.plan().await.contains("ahead of the janitor's"));
+
+        cold.move_clock(-YEAR_MS).await;
+        cold.wait_for("SELECT NOT EXISTS (SELECT FROM dedup.janitor_failures)").await;
+        cold.wait_until_idle().await;
+        cold_duplicate(&cold.url(), &topic, "eu:kept").await;
         cold.testbed.stop().await.unwrap();
     });
 }

@@ -1,5 +1,5 @@
 //! Detects jumps of a home's clock across connections, restarts and machines, and pauses maintenance after one. That pause is called a
-//! hold.
+//! hold. Maintenance also stays paused for as long as the jump keeps the home's clock apart from the janitor's.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -11,6 +11,8 @@ use super::error::TaskError;
 /// An empty segment (the partition for new keys) is replaced at this age, before the times stored relative to its start lose their
 /// millisecond precision.
 pub(super) const EMPTY_SEGMENT_MS: i64 = 10 * 86_400_000;
+/// The name under which a disagreement of the clocks is reported as a failing task.
+pub(super) const TASK: &str = "clock";
 /// Synchronized clocks differ by less than this.
 const STEP_MS: i64 = 5_000;
 /// A longer time without a janitor counts as a jump. If the janitor's machine shares the home's clock, downtime and a jump look the same.
@@ -24,9 +26,13 @@ const STORE_INTERVAL_MS: i64 = 60_000;
 #[derive(Debug, Default)]
 pub(super) struct ClockGuard(Mutex<History>);
 
-/// The previous observation, and when it was made.
 #[derive(Debug, Default)]
-struct History(Option<(ClockState, Instant)>);
+struct History {
+    /// The previous observation, and when it was made.
+    previous: Option<(ClockState, Instant)>,
+    /// Whether the home lists the clocks as disagreeing, once this process has stored that.
+    is_reported: Option<bool>,
+}
 
 /// A reading of the home's clock that did not follow a jump.
 #[derive(Debug, Clone, Copy)]
@@ -44,7 +50,7 @@ impl TrustedTime {
 
 /// The result of checking the clock.
 pub(super) struct Reading {
-    /// `None` during a hold. Dropping data is final, so operators get time to fix the clock.
+    /// `None` during a hold, and while the clocks disagree. Dropping data is final, so operators get time to fix the clock.
     pub trusted: Option<TrustedTime>,
     /// A line for the log, once per hold.
     pub notice: Option<String>,
@@ -55,7 +61,7 @@ pub(super) struct Reading {
 struct ClockState {
     /// Home time of the observation.
     seen_ms: i64,
-    /// How far the home was ahead of the janitor's machine.
+    /// How far the home was ahead of the janitor's machine, when their clocks last agreed.
     ahead_ms: i64,
     /// Home time at which the current hold began.
     jumped_ms: Option<i64>,
@@ -65,6 +71,18 @@ impl ClockState {
     /// Returns the start of the hold, if it still applies at `home_ms`.
     fn held_since(self, home_ms: i64, hold_ms: i64) -> Option<i64> {
         self.jumped_ms.filter(|jumped_ms| (home_ms - jumped_ms).abs() < hold_ms)
+    }
+
+    /// Describes the difference between the clocks, unless they are synchronized or have kept their offset. The janitor cannot tell which
+    /// one is wrong.
+    fn disagreement(self, ahead_ms: i64, hold_ms: i64) -> Option<String> {
+        let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
+        (hold_ms > 0 && ahead_ms.abs() > STEP_MS && (ahead_ms - self.ahead_ms).abs() > STEP_MS).then(|| {
+            format!(
+                "the database's clock is {} s {side} the janitor's; maintenance is paused until you fix the wrong one",
+                ahead_ms.abs() / 1000
+            )
+        })
     }
 
     fn differs_from(self, stored: Self) -> bool {
@@ -79,12 +97,13 @@ struct Observation {
     must_store: bool,
     /// Why maintenance pauses, if this process has not logged that yet.
     reason: Option<String>,
+    disagreement: Option<String>,
 }
 
 impl History {
     /// Compares the home's time with the monotonic clock or, on a process's first call, with the stored state.
     fn observe(&mut self, home_ms: i64, wall_ms: i64, stored: ClockState, hold_ms: i64) -> Observation {
-        let previous = self.0;
+        let previous = self.previous;
         let is_first = previous.is_none();
         let (ahead_ms, gap_ms) = (home_ms - wall_ms, home_ms - stored.seen_ms);
         let step_ms = previous.map_or(ahead_ms - stored.ahead_ms, |(state, then)| home_ms - state.seen_ms - millis(then.elapsed()));
@@ -102,9 +121,11 @@ impl History {
             let since = own.max(stored.held_since(home_ms, hold_ms));
             (since, (since != own).then(|| "an earlier janitor detected a clock jump or downtime".to_owned()))
         };
-        let state = ClockState { seen_ms: home_ms, ahead_ms, jumped_ms };
-        self.0 = Some((state, Instant::now()));
-        Observation { state, must_store: is_first || state.differs_from(stored), reason }
+        let agreed = previous.map_or(stored, |(state, _)| state);
+        let disagreement = agreed.disagreement(ahead_ms, hold_ms);
+        let state = ClockState { seen_ms: home_ms, ahead_ms: if disagreement.is_some() { agreed.ahead_ms } else { ahead_ms }, jumped_ms };
+        self.previous = Some((state, Instant::now()));
+        Observation { state, must_store: is_first || state.differs_from(stored), reason, disagreement }
     }
 }
 
@@ -115,24 +136,33 @@ impl ClockGuard {
         let mut history = self.0.lock().await;
         let (home_ms, stored) = read_state(context).await?;
         let (read_at, hold_ms) = (Instant::now(), millis(context.settings.pause_after_clock_jump));
-        let Observation { state, must_store, reason } = history.observe(home_ms, wall_ms(), stored, hold_ms);
+        let Observation { state, must_store, reason, disagreement } = history.observe(home_ms, wall_ms(), stored, hold_ms);
         if must_store {
             let sql = "INSERT INTO dedup.janitor_clock (ahead_ms, seen_ms, jumped_ms) VALUES ($1, $2, $3)
                        ON CONFLICT (one) DO UPDATE SET ahead_ms = $1, seen_ms = $2, jumped_ms = $3 /* dedup: janitor's clock */";
             context.client().execute(sql, &[&state.ahead_ms, &state.seen_ms, &state.jumped_ms]).await?;
         }
+        if history.is_reported != Some(disagreement.is_some()) {
+            context.client().execute("SELECT dedup.report_task_v1($1, $2) /* dedup: task status */", &[&TASK, &disagreement]).await?;
+            history.is_reported = Some(disagreement.is_some());
+            if let Some(error) = &disagreement {
+                tracing::warn!(task = TASK, error, "maintenance task failed");
+            }
+        }
         let notice =
             |(reason, jumped_ms): (String, i64)| format!("{reason}; pausing maintenance for {} ms", hold_ms - (home_ms - jumped_ms));
-        let trusted = state.jumped_ms.is_none().then_some(TrustedTime { home_ms, read_at });
+        let trusted = (state.jumped_ms.is_none() && disagreement.is_none()).then_some(TrustedTime { home_ms, read_at });
         Ok(Reading { trusted, notice: reason.zip(state.jumped_ms).map(notice) })
     }
 }
 
-/// Returns the remaining time of the stored hold, if any.
-pub(super) async fn hold_left_ms(context: &Context) -> Result<Option<i64>, TaskError> {
+/// Returns why maintenance is paused, if it is.
+pub(super) async fn describe_pause(context: &Context) -> Result<Option<String>, TaskError> {
     let (home_ms, stored) = read_state(context).await?;
     let hold_ms = millis(context.settings.pause_after_clock_jump);
-    Ok(stored.held_since(home_ms, hold_ms).map(|jumped_ms| hold_ms - (home_ms - jumped_ms)))
+    let left_ms = stored.held_since(home_ms, hold_ms).map(|jumped_ms| hold_ms - (home_ms - jumped_ms));
+    let hold = left_ms.map(|left_ms| format!("wait {left_ms} ms after a clock jump or downtime (janitor.clock_hold_ms)"));
+    Ok(hold.or_else(|| stored.disagreement(home_ms - wall_ms(), hold_ms)))
 }
 
 /// Returns the home's time and the stored state.
@@ -183,6 +213,14 @@ mod tests {
         for (elapsed_ms, jumped_ms) in [(0, Some(YEAR_MS)), (HOLD_MS - 1, Some(YEAR_MS)), (HOLD_MS, None)] {
             state = restart(YEAR_MS + elapsed_ms, YEAR_MS + elapsed_ms, state);
             assert_eq!(state.jumped_ms, jumped_ms);
+        }
+    }
+
+    #[test]
+    fn clocks_disagree_until_they_are_synchronized_or_have_their_old_offset() {
+        let stored = restart(YEAR_MS, 0, ClockState { ahead_ms: 60_000, ..STORED });
+        for (ahead_ms, disagree) in [(YEAR_MS, true), (-YEAR_MS, true), (60_000, false), (0, false)] {
+            assert_eq!(History::default().observe(ahead_ms, 0, stored, HOLD_MS).disagreement.is_some(), disagree, "{ahead_ms}");
         }
     }
 

@@ -63,10 +63,7 @@ impl Janitor {
         let context = self.connect().await?;
         // Without one snapshot, work could move from a later task to an earlier one, and be seen in neither.
         context.client().batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY /* dedup: plan */").await?;
-        let mut plan = Vec::new();
-        if let Some(left_ms) = clock::hold_left_ms(&context).await? {
-            plan.push(format!("wait {left_ms} ms after a clock jump or downtime (janitor.clock_hold_ms)"));
-        }
+        let mut plan = Vec::from_iter(clock::describe_pause(&context).await?);
         for task in tasks::segment_tasks() {
             plan.extend(task.describe(&context).await?);
         }

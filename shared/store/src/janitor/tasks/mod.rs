@@ -77,9 +77,9 @@ pub(super) fn all() -> Vec<Box<dyn Runnable>> {
     segment_tasks().into_iter().chain(cleanups()).collect()
 }
 
-/// Returns the names of all tasks.
+/// Returns the names of all tasks, including the check of the clock.
 pub fn task_names() -> Vec<&'static str> {
-    all().iter().map(|task| task.name()).collect()
+    all().iter().map(|task| task.name()).chain([super::clock::TASK]).collect()
 }
 
 fn task(task: impl Task) -> Box<dyn Runnable> {
