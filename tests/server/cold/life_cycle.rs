@@ -191,3 +191,30 @@ fn a_key_granted_again_during_archiving_is_not_hidden_by_its_old_record() {
         cold.testbed.stop().await.unwrap();
     });
 }
+
+#[test]
+fn archives_with_too_many_classes_do_not_keep_the_others_from_merging() {
+    run(async {
+        let mut cold = Cold::start("warm_ms = 0\n").await;
+        let url = cold.url();
+        let t = topic_with(&url, "classes", json!({"window_ms": "forever"})).await;
+        // Gives a new archive 25,000 further classes of its own.
+        let widen = "UPDATE dedup.archives SET
+                       class_expires = class_expires || ARRAY(SELECT to_ms + 9000000000 + n FROM generate_series(1, 25000) n),
+                       class_flags = class_flags || array_fill(0, '{25000}'), class_keys = class_keys || array_fill(1::bigint, '{25000}')
+                      WHERE state = 'live' AND cardinality(class_expires) = 1";
+        let owner = cold.owner().await;
+        for day in 0..7 {
+            check(&url, &t, json!({"key": format!("eu:{day}")})).await.is("first");
+            cold.next_day().await;
+            if day < 3 {
+                owner.execute(widen, &[]).await.unwrap();
+            }
+        }
+        cold.wait_for("SELECT EXISTS (SELECT FROM dedup.archives WHERE state = 'live' AND level = 1 AND keys = 4)").await;
+        for day in 0..7 {
+            cold_duplicate(&url, &t, &format!("eu:{day}")).await;
+        }
+        cold.testbed.stop().await.unwrap();
+    });
+}

@@ -23,6 +23,8 @@ const FAN_IN: i32 = 4;
 /// Finds the oldest archives of the lowest level that has enough. `$2` is `horizon_ms`, which lags the current time by up to a week.
 /// Records that expired after it must be kept, to detect a conflict: a key that another home also accepted, in this one's place.
 ///
+/// One archive holds a limited number of classes, so an archive with more than its share (`$3`) of unexpired ones is never merged.
+///
 /// The last condition protects those records. If one expired at `e`, its key may have been accepted again since, and a merge would keep
 /// only the newer record. So an archive waits if its newest key was first seen (`to_ms`) at or after any such `e`.
 ///
@@ -31,6 +33,7 @@ const FAN_IN: i32 = 4;
 const FIND_DUE: &str = "
     SELECT (array_agg(archive_id ORDER BY to_ms, archive_id))[1:$1] FROM dedup.archives a
      WHERE state = 'live' AND expires_ms > dedup.now_ms()
+       AND (cardinality(class_expires) <= $3::int OR (SELECT count(*) FROM unnest(class_expires) e WHERE e > $2) <= $3::int)
        -- Skipping a damaged archive keeps the others from piling up.
        AND archive_id NOT IN (SELECT archive_id FROM dedup.damaged_archives)
        -- A later export of the same home may still replace a restored archive.
@@ -72,7 +75,8 @@ impl Task for Merge {
         for row in context.client().query("SELECT archive_id, first FROM dedup.damaged_archives /* dedup: merge due */", &[]).await? {
             work.push(Work::Recheck { archive: row.try_get(0)?, first: row.try_get(1)? });
         }
-        let merges = context.column(FIND_DUE, &[&FAN_IN, &context.times().await?.horizon_ms]).await?;
+        let classes_max = i32::try_from(CLASSES_MAX).unwrap_or(i32::MAX) / FAN_IN;
+        let merges = context.column(FIND_DUE, &[&FAN_IN, &context.times().await?.horizon_ms, &classes_max]).await?;
         work.extend(merges.into_iter().map(|inputs| Work::Merge { inputs }));
         Ok(work)
     }
@@ -109,14 +113,8 @@ async fn build(context: &mut Context, inputs: &[i32]) -> Result<Option<BuiltArch
     let tx = context.home.client.transaction().await?;
     let mut plan = ArchivePlan::new(&tx, inputs.to_vec(), times).await?;
     let readers = open_inputs(&tx, &mut plan).await?;
-    if plan.keys == 0 {
-        return Ok(None);
-    }
-    if plan.classes.len() > CLASSES_MAX {
-        // One archive cannot hold this many classes. Inputs above level 0 move up a level unmerged, to be merged with other archives there.
-        tx.execute("UPDATE dedup.archives SET level = level + 1 WHERE archive_id = ANY ($1) AND level > 0 /* dedup: merge */", &[&inputs])
-            .await?;
-        tx.commit().await?;
+    // More classes count now than when the inputs were chosen if the horizon has moved back since.
+    if plan.keys == 0 || plan.classes.len() > CLASSES_MAX {
         return Ok(None);
     }
     let built = builder.build(&tx, &plan, || std::future::ready(Ok(merged_keys(&tx, readers.clone(), times.horizon_ms)))).await?;
