@@ -537,6 +537,15 @@ CREATE TABLE dedup.filter_chunks (
 );
 ALTER TABLE ONLY dedup.filter_chunks ALTER COLUMN data SET STORAGE EXTERNAL;
 
+CREATE TABLE dedup.filter_runs (
+    topic text NOT NULL,
+    grp text NOT NULL,
+    run text NOT NULL,
+    generation bigint NOT NULL,
+    heard_ms bigint NOT NULL,
+    until_ms bigint NOT NULL
+);
+
 CREATE TABLE dedup.filters (
     filter_id uuid NOT NULL,
     place integer NOT NULL,
@@ -835,6 +844,8 @@ ALTER TABLE ONLY dedup.feeds
     ADD CONSTRAINT feeds_pkey PRIMARY KEY (process);
 ALTER TABLE ONLY dedup.filter_chunks
     ADD CONSTRAINT filter_chunks_pkey PRIMARY KEY (filter_id, n, page);
+ALTER TABLE ONLY dedup.filter_runs
+    ADD CONSTRAINT filter_runs_pkey PRIMARY KEY (topic, grp, run);
 ALTER TABLE ONLY dedup.filters
     ADD CONSTRAINT filters_pkey PRIMARY KEY (filter_id);
 ALTER TABLE ONLY dedup.floors

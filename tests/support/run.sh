@@ -40,8 +40,6 @@ if [ -z "${TMPDIR:-}" ]; then
     export TMPDIR="$scratch"
 fi
 results=$(mktemp -d)
-# `dedup filter` remembers unfinished runs there.
-export XDG_STATE_HOME="$results/state"
 interrupted=''
 trap 'rm -rf "$results" "$scratch"' EXIT
 trap 'interrupted=129' HUP

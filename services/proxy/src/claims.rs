@@ -3,6 +3,7 @@
 //! A grant is a `first` verdict: this proxy owns the key until it finishes the claim or the lease expires. A claim with `wait_ms`
 //! waits in the service while another request owns the key.
 
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -11,10 +12,12 @@ use dedup_client::{
     Answer, Batch, BatchItem, ClaimRequest, Client, CompleteRequest, Decision, Error, Grant, Outcome, Problem, Refusal, ReleaseKind,
     Settled, StoredResult, Verdict, new_request_id,
 };
-use dedup_store::{chain, longer_in_tests};
+use dedup_store::{LogLimit, chain, longer_in_tests};
 use tokio::sync::Semaphore;
 
 use crate::batcher::Batcher;
+
+static FAILURE_LOG: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// New claims get 503 while this many outcomes of finished requests still wait to be recorded. No outcome is ever dropped.
@@ -196,7 +199,9 @@ impl ClaimClient {
             };
             let Err(error) = attempt else { return true };
             if is_permanent(&error) {
-                tracing::warn!(error = chain(&error), "failed to record a request's outcome");
+                if let Some(suppressed) = FAILURE_LOG.admit() {
+                    tracing::warn!(suppressed, error = chain(&error), "failed to record a request's outcome");
+                }
                 return false;
             }
             tokio::time::sleep(RETRY_DELAY).await;

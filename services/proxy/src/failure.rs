@@ -1,13 +1,16 @@
 //! The ways in which a backend request can end without a response.
 
 use std::error::Error;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use dedup_client::idempotency::{self, Reason};
-use dedup_store::chain;
+use dedup_store::{LogLimit, chain};
 use hyper_util::client::legacy;
 
 use crate::outcome::{BACKEND_LOST, BACKEND_SILENT, BACKEND_UNREACHABLE};
+
+static FAILURE_LOG: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -60,7 +63,9 @@ impl From<BackendError> for idempotency::Reply {
     fn from(error: BackendError) -> Self {
         let reason = error.reason();
         if !matches!(error, BackendError::TruncatedBody) {
-            tracing::warn!(error = %error, code = reason.code, "no response from the backend");
+            if let Some(suppressed) = FAILURE_LOG.admit() {
+                tracing::warn!(suppressed, error = %error, code = reason.code, "no response from the backend");
+            }
         }
         match error {
             BackendError::TruncatedBody => Self::problem(reason, "the backend received part of the body"),

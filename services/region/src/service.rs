@@ -154,6 +154,12 @@ impl Service {
         self.store.table().get(home).name.clone()
     }
 
+    /// Adds the homes that this instance's configuration lacks to `missing`, the homes that a list or total does not cover.
+    pub fn with_unconfigured_homes(&self, mut missing: Vec<String>) -> Vec<String> {
+        missing.extend(self.store.homes().unconfigured());
+        missing
+    }
+
     pub fn phase(&self) -> Phase {
         match (self.drain.has_begun(), self.has_started.initialized()) {
             (true, _) => Phase::Draining,

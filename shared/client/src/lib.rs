@@ -92,6 +92,7 @@ pub use wire::admin::{PutOptions, PutTopic, Readiness, TopicPolicy, TopicView, T
 pub use wire::batch::{Batch, BatchAnswer, BatchItem, Detail};
 pub use wire::bulk::{ForgetAll, ForgetJob, ForgottenAll, Job, JobInHome, JobStarted, Unfinished};
 pub use wire::conflicts::{Acknowledge, AcknowledgeMany, Acknowledged, AcknowledgedMany, Conflict, ConflictFilter, Conflicts, Granted};
+pub use wire::filter_runs::{RunReport, RunState, Runs, UnfinishedRun};
 pub use wire::finish::{CompleteRequest, ExtendRequest, Outcome, ReleaseKind, ReleaseRequest, Settled};
 pub use wire::held::{FindKey, FoundKey, KeyMatch, ResolveBatch, ResolveItem, ResolveResult, ResolvedBatch};
 pub use wire::issue::{Ids, IssueTokens, IssuedToken, IssuedTokens, NextIds};

@@ -4,6 +4,7 @@ pub mod admin;
 pub mod batch;
 pub mod bulk;
 pub mod conflicts;
+pub mod filter_runs;
 pub mod finish;
 pub mod held;
 pub mod issue;

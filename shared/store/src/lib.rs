@@ -42,12 +42,13 @@ mod monitor;
 mod store;
 
 pub use admin::Admin;
+pub use admin::filter_runs::{RunReport, RunState, UnfinishedRun};
 pub use admin::find::{Candidates, SEARCHED_MAX};
 pub use admin::lookup::{HomeLookup, KeyLookup, TierReport};
 pub use admin::resolve::{HeldResult, HeldStatus, RecordName, ResolveHeld};
 pub use admin::types::{
-    AdminAction, AuditDetails, AuditEntry, ClaimActionOutcome, ClaimActionResult, ClaimQuery, ForgetOutcome, Forgotten, ForgottenAll,
-    JobSpec, JobStarted, JobView, OpenClaim, OpenClaimCursor, OpenPage, OpenState, Resolution,
+    ActiveVerification, AdminAction, AuditDetails, AuditEntry, ClaimActionOutcome, ClaimActionResult, ClaimQuery, ForgetOutcome, Forgotten,
+    ForgottenAll, JobSpec, JobStarted, JobView, OpenClaim, OpenClaimCursor, OpenPage, OpenState, Resolution,
 };
 pub use cache::hot::{
     Connection as RedisConnection, Connector as RedisConnector, HotFigures, HotHealth, HotKind, HotSettings, HotTier, doctor_key,
@@ -85,6 +86,7 @@ pub use stats::{
 };
 pub use store::{Store, StoreSettings};
 pub use tools::chain::chain;
+pub use tools::log_limit::LogLimit;
 pub use tools::timeouts::longer_in_tests;
 pub use tools::watched;
 pub use topics::Topics;

@@ -66,7 +66,10 @@ fn a_forget_invalidates_the_claim_token_and_is_audited() {
         let path = format!("/v1/topics/{t}/records/forget");
         post(&url, &path, json!({"key": "us:k"})).await.fails(400, "invalid-field");
         post(&url, &path, json!({"key": "us:k", "reason": " "})).await.fails(400, "invalid-field");
-        assert_eq!(post(&url, &path, json!({"key": "us:k", "reason": "customer asked", "force": true})).await.body["removed"], json!(true));
+        assert_eq!(
+            post(&url, &path, json!({"key": "us:k", "reason": "customer asked", "force": true, "fence": first.body["fence"]})).await.body["removed"],
+            json!(true)
+        );
         assert_eq!(complete(&url, &first.text("claim_token")).await.fails(409, "lease-lost").text("state"), "forgotten");
         let next = claim(&url, &t, json!({"key": "us:k"})).await.is("first");
         assert_eq!(next.body["attempt"], json!(1));

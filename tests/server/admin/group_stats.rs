@@ -74,6 +74,27 @@ fn groups_beyond_the_limit_are_summed() {
 }
 
 #[test]
+fn a_busy_group_is_named_after_many_quiet_ones() {
+    run(async {
+        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+        let url = testbed.region("eu").instances[0].url();
+        let (later, at_once) = (topic(&url, "later").await, topic(&url, "at-once").await);
+        let quiet: Vec<_> = (0..130).map(|n| json!({"key": "eu:k", "group": format!("g{n}")})).collect();
+        let busy = vec![json!({"key": "eu:k", "group": "storm"}); 50];
+        post(&url, &format!("/v1/topics/{later}/checks/batch"), json!({"items": quiet})).await;
+        groups(&url, &later, 130).await;
+        post(&url, &format!("/v1/topics/{later}/checks/batch"), json!({"items": busy})).await;
+        post(&url, &format!("/v1/topics/{at_once}/checks/batch"), json!({"items": ([quiet, busy].concat())})).await;
+        for topic in [later, at_once] {
+            let rows = groups(&url, &topic, 180).await;
+            assert_eq!((rows.len(), &rows[0]["group"], &rows[0]["duplicate"]), (101, &json!("storm"), &json!(49)), "{topic}");
+            let scrape = metrics(&url).await;
+            assert_eq!(series(&scrape, "dedup_group_decisions_total", &[&topic, "group=\"storm\"", "\"duplicate\""]), 49.0);
+        }
+    });
+}
+
+#[test]
 fn groups_never_crowd_out_a_new_topic() {
     run(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();

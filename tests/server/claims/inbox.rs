@@ -4,13 +4,11 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::support::api::{Reply, claim, complete, post, release, topic, topic_with};
+use crate::support::api::{Reply, act_on_current, claim, complete, post, release, topic, topic_with};
 use crate::support::harness::{run, url};
 
 pub async fn forget(url: &str, topic: &str, key: &str) {
-    let reply =
-        post(url, &format!("/v1/topics/{topic}/records/forget"), json!({"key": key, "group": "default", "reason": "test", "force": true}))
-            .await;
+    let reply = act_on_current(url, topic, "forget", json!({"key": key, "group": "default", "reason": "test", "force": true})).await;
     assert_eq!(reply.status, 200, "{reply:?}");
 }
 
@@ -63,7 +61,7 @@ fn only_a_forget_has_a_time_and_it_lies_between_the_grants() {
         let before = claim(&eu, &t, json!({"key": "us:forgotten"})).await.is("first").text("first_seen_at");
         claim(&eu, &t, json!({"key": "eu:resolved"})).await.is("first");
         let retry = json!({"key": "eu:resolved", "as": "retry", "reason": "test", "force": true});
-        assert_eq!(post(&eu, &format!("/v1/topics/{t}/records/resolve"), retry).await.status, 200);
+        assert_eq!(act_on_current(&eu, &t, "resolve", retry).await.status, 200);
         forget(&eu, &t, "us:forgotten").await;
         let after = claim(&eu, &t, json!({"key": "us:forgotten"})).await.is("first").text("first_seen_at");
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::support::api::{check, claim, complete, post, topic};
+use crate::support::api::{act_on_current, check, claim, complete, post, topic};
 use crate::support::harness::{run, shared, url};
 
 /// Case F1: keys are not case-folded, trimmed or normalised.
@@ -115,9 +115,7 @@ fn case_f4_e3_topics_and_groups_are_independent() {
             (batch.body["results"][0]["verdict"].clone(), batch.body["results"][1]["verdict"].clone()),
             (json!("first"), json!("duplicate"))
         );
-        let forgotten =
-            post(&url, &format!("/v1/topics/{pay}/records/forget"), json!({"key": "eu:k", "group": "g2", "reason": "test", "force": true}))
-                .await;
+        let forgotten = act_on_current(&url, &pay, "forget", json!({"key": "eu:k", "group": "g2", "reason": "test", "force": true})).await;
         assert_eq!(forgotten.body["removed"], json!(true));
         claim(&url, &pay, json!({"key": "eu:k", "group": "g1"})).await.is("duplicate");
         claim(&url, &pay, json!({"key": "eu:k", "group": ""})).await.fails(400, "invalid-field");

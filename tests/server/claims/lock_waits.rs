@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 
 use crate::cold::{Cold, all_are, check_all};
-use crate::support::api::{call, check, claim, post, topic, topic_with};
+use crate::support::api::{act_on_current, call, check, claim, topic, topic_with};
 use crate::support::blocking::{LockWaits, claim_during, claim_new_keys};
 use crate::support::harness::{options, run, timed};
 
@@ -94,9 +94,11 @@ fn slow_operator_calls_make_no_claim_wait() {
         for token in &tokens {
             tx.execute("SELECT dedup.complete($1)", &[token]).await.unwrap();
         }
-        let path = format!("/v1/topics/{t}/records/forget");
-        let forget_all_four =
-            || join_all((0..4).map(|k| post(&url, &path, json!({"key": format!("eu:held-{k}"), "reason": "test", "force": true}))));
+        let forget_all_four = || {
+            join_all(
+                (0..4).map(|k| act_on_current(&url, &t, "forget", json!({"key": format!("eu:held-{k}"), "reason": "test", "force": true}))),
+            )
+        };
         let lock_waits = LockWaits::watch(&eu.postgres).await;
         let replies = claim_during(&url, &t, forget_all_four()).await;
         assert!(replies.iter().all(|r| r.status != 200), "their keys are locked: {replies:?}");

@@ -74,7 +74,8 @@ fn attempts_are_limited_and_restart_after_a_resolve() {
         }
         let listed = get(&url, &format!("/v1/claims?topic={t}&state=exhausted")).await;
         assert_eq!(listed.body["claims"][0]["key"], "eu:poison", "{listed:?}");
-        let resolve = json!({"key": "eu:poison", "as": "retry", "reason": "the parser is mended"});
+        let resolve =
+            json!({"key": "eu:poison", "as": "retry", "reason": "the parser is mended", "fence": listed.body["claims"][0]["fence"]});
         let done = post(&url, &format!("/v1/topics/{t}/records/resolve"), resolve).await;
         assert_eq!((done.status, &done.body["state"]), (200, &json!("released")), "{done:?}");
         let third = claim(&url, &t, request("d")).await.is("first");

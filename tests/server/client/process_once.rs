@@ -118,6 +118,8 @@ fn a_delayed_completion_is_logged_with_its_group_and_key() {
         let link = Proxy::start(url.rsplit(':').next().unwrap().parse().unwrap()).await.unwrap();
         let client = Client::new(&format!("http://127.0.0.1:{}", link.port())).unwrap().with_deadline(Duration::from_secs(5));
         let log = tempfile::NamedTempFile::new().unwrap();
+        // With only one subscriber, `tracing` disables a log statement for all threads if a thread without it gets there first.
+        let _second = tracing_subscriber::registry().set_default();
         let _capture = tracing_subscriber::fmt().with_ansi(false).with_writer(log.reopen().unwrap()).set_default();
         let request = ClaimRequest::new("eu:paid");
         let work = async |_: &Grant| {

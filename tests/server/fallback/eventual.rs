@@ -320,3 +320,34 @@ fn there_is_no_verdict_while_the_fallback_home_is_down() {
         fixture.testbed.stop().await.unwrap();
     });
 }
+
+#[test]
+fn a_delivered_claim_stays_exclusive_while_its_lease_outlasts_the_window() {
+    run(async {
+        let regions = TwoRegions::with_instances("available", 1).await;
+        let (url, topic) = (regions.url(0), &regions.topic);
+        regions.disconnect_us().await;
+        let grant = claim(&url, topic, json!({"key": "us:long"})).await.is("first");
+        regions.reconnect_us().await;
+        regions.wait_until_reconciled().await;
+        assert_eq!(put(&url, &format!("/v1/topics/{topic}"), policy("eventual")).await.status, 200);
+        wait_until("the region decides the topic's keys", Duration::from_secs(60), || async {
+            let reply = check(&url, topic, json!({"key": format!("us:{}", rand::random::<u64>())})).await;
+            if reply.body["certainty"] == "provisional" { Ok(()) } else { Err(format!("{reply:?}")) }
+        })
+        .await;
+        for hours in [20, 40] {
+            for region in regions.testbed.regions() {
+                let sql = format!(
+                    "CREATE OR REPLACE FUNCTION dedup.now() RETURNS timestamptz LANGUAGE sql VOLATILE PARALLEL SAFE \
+                     AS $$ SELECT clock_timestamp() + interval '{hours} hours' $$"
+                );
+                region.postgres.connect("dedup_owner").await.batch_execute(&sql).await.unwrap();
+            }
+            let extended = post(&url, "/v1/claims/extend", json!({"claim_token": grant.text("claim_token"), "lease_ms": 86_400_000})).await;
+            assert_eq!(extended.body["state"], "in_progress", "{extended:?}");
+            claim(&url, topic, json!({"key": "us:long"})).await.is("in_progress");
+        }
+        regions.testbed.stop().await.unwrap();
+    });
+}

@@ -6,7 +6,7 @@ use dedup_testbed::{Mode, wait_until};
 use serde_json::{Value, json};
 
 use super::{TwoRegions, exact, provisional};
-use crate::support::api::{Reply, check, claim, complete, get, post, topic_with};
+use crate::support::api::{Reply, act_on_current, check, claim, complete, get, post, topic_with};
 use crate::support::harness::run;
 
 async fn force_release(url: &str, topic: &str, key: &str) -> Reply {
@@ -14,8 +14,7 @@ async fn force_release(url: &str, topic: &str, key: &str) -> Reply {
 }
 
 async fn resolve(url: &str, topic: &str, key: &str, resolution: &str) -> Reply {
-    post(url, &format!("/v1/topics/{topic}/records/resolve"), json!({"key": key, "as": resolution, "reason": "looked", "force": true}))
-        .await
+    act_on_current(url, topic, "resolve", json!({"key": key, "as": resolution, "reason": "looked", "force": true})).await
 }
 
 async fn forget(url: &str, topic: &str, key: &str) -> Value {

@@ -8,7 +8,7 @@ use crate::machines::with;
 use crate::support::api::{Reply, check, claim, complete, get, post};
 use crate::support::harness::{dedup_command, error_of, run, stdout_of, url};
 
-async fn act(url: &str, topic: &str, action: &str, fields: Value) -> Reply {
+pub async fn act(url: &str, topic: &str, action: &str, fields: Value) -> Reply {
     post(url, &format!("/v1/topics/{topic}/records/{action}"), with(json!({"key": "eu:k", "reason": "checked"}), fields)).await
 }
 
@@ -19,7 +19,7 @@ fn an_action_that_is_sent_twice_leaves_the_next_attempt_alone() {
         for (action, fields) in
             [("resolve", json!({"as": "retry", "force": true})), ("force-release", json!({})), ("forget", json!({"force": true}))]
         {
-            let topic = holding_topic(&url, "twice").await;
+            let topic = crate::support::api::topic(&url, "twice").await;
             let request = with(fields, json!({"fence": claim(&url, &topic, json!({"key": "eu:k"})).await.is("first").body["fence"]}));
             let replies = join_all((0..4).map(|_| act(&url, &topic, action, request.clone()))).await;
             assert!(replies.iter().all(|reply| reply.status == 200), "{replies:?}");

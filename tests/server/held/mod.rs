@@ -1,10 +1,12 @@
 //! Held work stays held until it is verified or a person decides, and operators can find and resolve it.
 
+mod attempts;
 mod counts;
 mod fences;
 mod find;
 mod forgets;
 mod moves;
+mod new_region;
 mod resolve;
 mod time;
 mod updates;
@@ -16,7 +18,7 @@ use dedup_testbed::Region;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::support::api::{Reply, claim, get, post, release_as, topic_with};
+use crate::support::api::{Reply, act_on_current, claim, get, post, release_as, topic_with};
 use crate::support::harness::dedup_command;
 
 pub const HOUR_MS: i64 = 3_600_000;
@@ -49,7 +51,7 @@ async fn claim_and_release(url: &str, topic: &str, items: Vec<Value>, release: V
 }
 
 async fn resolve(url: &str, topic: &str, key: &str, outcome: &str) -> Reply {
-    post(url, &format!("/v1/topics/{topic}/records/resolve"), json!({"key": key, "as": outcome, "reason": "checked"})).await
+    act_on_current(url, topic, "resolve", json!({"key": key, "as": outcome, "reason": "checked"})).await
 }
 
 /// Returns the command `dedup keys ACTION` for a topic.

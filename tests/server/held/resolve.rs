@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::{HOUR_MS, claim_and_release, held_keys, hold, holding, holding_topic, listed, resolve};
+use crate::console::pages::Visitor;
 use crate::machines::with;
 use crate::support::api::{Reply, check, claim, get, post, topic_with};
 use crate::support::harness::{dedup_command, error_of, run, shared, stdout_of, url};
@@ -86,6 +87,8 @@ fn two_operators_resolve_each_key_of_a_full_batch_once() {
         let too_many = [&items[..], &items[..1]].concat();
         resolve_batch(&eu, &topic, json!({"items": too_many})).await.fails(413, "batch-too-large");
 
+        let claims = listed(&eu, &format!("topic={topic}")).await;
+        let items: Vec<Value> = claims.iter().map(|claim| json!({"key": claim["key"], "fence": claim["fence"]})).collect();
         let (one, other) = tokio::join!(
             resolve_batch(&eu, &topic, json!({"items": items})),
             resolve_batch(&us, &topic, json!({"items": items, "as": "failed"}))
@@ -110,7 +113,7 @@ fn the_command_resolves_a_list_and_names_the_group_of_a_held_key() {
         std::fs::write(&file, format!("{}\r\neu:absent\r\n", keys[1..].join("\r\n"))).unwrap();
         let command = |args: &[&str]| -> Command {
             let mut command = dedup_command();
-            command.args(["keys", "resolve", "--url", &url, "--topic", &topic, "--as", "failed", "--reason", "declined"]).args(args);
+            command.args(["keys", "resolve", "--url", &url, "--topic", &topic, "--as", "succeeded", "--reason", "charged"]).args(args);
             command.stdin(file.reopen().unwrap());
             command
         };
@@ -123,5 +126,70 @@ fn the_command_resolves_a_list_and_names_the_group_of_a_held_key() {
         let resolved = stdout_of(&mut command(&["--group", "billing", "--file", "-"])).await;
         assert!(resolved.starts_with("eu:1: resolved (in_doubt)\n") && resolved.ends_with("eu:absent: not held (absent)\n"), "{resolved}");
         assert_eq!(held_keys(&url, &topic).await, ["eu:0"]);
+    });
+}
+
+#[test]
+fn a_resolve_stores_a_result_from_the_command_line_and_the_console() {
+    run(async {
+        let url = url("eu", 0).await;
+        let topic = holding_topic(&url, "result").await;
+        let json = r#"{"charge": "ch_1"}"#;
+        hold(&url, &topic, "eu:command").await;
+        let resolve = |result| super::keys(&url, "resolve", &topic, &["--as", "succeeded", "--result", result, "eu:command"]);
+        assert!(String::from_utf8(resolve("ch_1").output().await.unwrap().stderr).unwrap().contains("not JSON"));
+        stdout_of(&mut resolve(json)).await;
+
+        hold(&url, &topic, "eu:console").await;
+        let visitor = Visitor::new(&url);
+        let fence = visitor.find(&topic, "eu:console").await.field("fence");
+        let form =
+            [("topic", &*topic), ("key", "eu:console"), ("kind", "resolve"), ("as", "succeeded"), ("reason", "r"), ("fence", &fence)];
+        visitor.post("/console/key/do", &[&form[..], &[("result", "ch_1")]].concat()).await.has("is not valid JSON");
+        visitor.post("/console/key/do", &[&form[..], &[("result", json)]].concat()).await.has("Resolved.");
+        for key in ["eu:command", "eu:console"] {
+            let result = &claim(&url, &topic, json!({"key": key})).await.is("duplicate").body["result"];
+            assert_eq!((&result["body"], &result["media_type"]), (&json!(json), &json!("application/json")));
+        }
+    });
+}
+
+#[test]
+fn a_wrapped_list_is_rejected_with_the_cause() {
+    run(async {
+        let url = url("eu", 0).await;
+        let topic = holding_topic(&url, "wrapped").await;
+        hold(&url, &topic, "eu:k").await;
+        let entry = listed(&url, &format!("topic={topic}")).await.remove(0);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, cause) in [
+            (json!([entry]).to_string(), "JSON array"),
+            (format!("{:#}", json!([entry])), "JSON array"),
+            (json!(["eu:k", "eu:a", "eu:b", "eu:c"]).to_string(), "JSON array"),
+            (format!("# checked on Monday\n{entry}\n"), "line 1: this is a comment"),
+            (format!("{entry}\n// the end\n"), "line 2: this is a comment"),
+            (format!("```json\n{entry}\n```\n"), "Markdown code fence"),
+            ("```\neu:k\n```\n".to_owned(), "Markdown code fence"),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            let path = file.path().to_str().unwrap();
+            error_of(&mut super::keys(&url, "resolve", &topic, &["--as", "succeeded", "--file", path]), &[cause]).await;
+            error_of(&mut super::keys(&url, "forget", &topic, &["--file", path]), &[cause]).await;
+        }
+        assert_eq!(held_keys(&url, &topic).await, ["eu:k"]);
+    });
+}
+
+#[test]
+fn filters_ignore_the_case_of_every_letter_and_take_text_literally() {
+    run(async {
+        let url = url("eu", 0).await;
+        let topic = holding_topic(&url, "case").await;
+        let failure = json!({"note": "Échec (réseau) [5*]"});
+        claim_and_release(&url, &topic, vec![json!({"key": "eu:k", "owner": "Сервер-1"})], failure).await;
+        for (filter, count) in [("note=échec", 1), ("note=RÉSEAU) [5*", 1), ("owner=сЕРВЕР-", 1), ("note=é.hec", 0), ("note=\\", 0)]
+        {
+            assert_eq!(listed(&url, &format!("topic={topic}&{filter}")).await.len(), count, "{filter}");
+        }
     });
 }

@@ -41,13 +41,46 @@ fn a_change_frees_held_keys_only_if_the_operator_confirms_their_number() {
         for key in ["eu:k", "us:k"] {
             hold(&url, &topic, key).await;
         }
-        let observing = put(&url, &path, with(holding(HOUR_MS), json!({"mode": "observe"}))).await.fails(409, "unfinished-claims");
+        let observing = put(&url, &format!("{path}?stop_enforcing=true"), with(holding(HOUR_MS), json!({"mode": "observe"})))
+            .await
+            .fails(409, "unfinished-claims");
         assert_eq!(observing.body["unfinished"], json!({"in_progress": 0, "in_doubt": 2, "exhausted": 0}));
         let retry = |allowed| topics(&url, &["update", &topic, "--on-failure", "retry", "--free-unfinished", allowed]);
         error_of(&mut retry("1"), &["2 in doubt", "--free-unfinished 2"]).await;
         claim(&url, &topic, json!({"key": "eu:k"})).await.is("in_doubt");
         stdout_of(&mut retry("2")).await;
         assert_eq!(claim(&url, &topic, json!({"key": "eu:k"})).await.is("first").body["attempt"], 2);
+    });
+}
+
+#[test]
+fn observe_mode_frees_completed_work_only_if_the_operator_confirms_it() {
+    run(async {
+        let url = url("eu", 0).await;
+        let topic = holding_topic(&url, "observing").await;
+        check(&url, &topic, json!({"key": "eu:paid"})).await.is("first");
+        for args in [&["--mode", "observe"][..], &["--mode", "observe", "--on-failure", "retry", "--free-unfinished", "9"]] {
+            error_of(topics(&url, &["update", &topic]).args(args), &["hold-enforced", "pass --stop-enforcing"]).await;
+        }
+        claim(&url, &topic, json!({"key": "eu:paid"})).await.is("duplicate");
+        stdout_of(&mut topics(&url, &["update", &topic, "--mode", "observe", "--stop-enforcing"])).await;
+        claim(&url, &topic, json!({"key": "eu:paid"})).await.is("first");
+    });
+}
+
+#[test]
+fn a_topic_whose_keys_were_all_forgotten_can_be_deleted() {
+    run(async {
+        let url = url("eu", 0).await;
+        let topic = topic_with(&url, "mistake", json!({"window_ms": 365 * 24 * HOUR_MS})).await;
+        for _ in 0..2 {
+            let expires_at = check(&url, &topic, json!({"key": "us:k"})).await.is("first").text("expires_at");
+            error_of(&mut topics(&url, &["delete", &topic]), &[&format!("until {}", &expires_at[..2]), "`dedup keys forget-all`"]).await;
+            let refused = call(Method::DELETE, &url, &format!("/v1/topics/{topic}"), None, &[]).await.unwrap();
+            assert!(refused.text("used_until") >= expires_at, "{refused:?}");
+            stdout_of(&mut super::keys(&url, "forget-all", &topic, &[])).await;
+        }
+        stdout_of(&mut topics(&url, &["delete", &topic])).await;
     });
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::{HOUR_MS, assert_index_matches_records, held_keys, hold, holding, holding_topic, listed, resolve};
+use super::{HOUR_MS, assert_index_matches_records, held_keys, hold, holding, holding_topic, listed};
 use crate::machines::with;
 use crate::support::api::{Reply, claim, complete, get, metrics, post, release_as, series, topic, topic_with};
 use crate::support::harness::{run, shared, url};
@@ -17,7 +17,7 @@ async fn verify(url: &str, topic: &str, fields: Value) -> Reply {
     claim(url, topic, with(json!({"key": KEY, "owner": "verifier", "verify": true, "verify_after_ms": 0}), fields)).await
 }
 
-async fn verifying(url: &str, topic: &str) -> Reply {
+pub async fn verifying(url: &str, topic: &str) -> Reply {
     let reply = verify(url, topic, json!({})).await.is("in_doubt");
     assert!(reply.body["claim_token"].is_string() && reply.body["lease_ms_left"].as_i64() > Some(0), "{reply:?}");
     reply
@@ -33,12 +33,12 @@ async fn verifying_when_due(url: &str, topic: &str, fields: Value) -> Reply {
     panic!("the key never became due");
 }
 
-async fn extend(url: &str, grant: &Reply, not_happened: bool) -> Reply {
+pub async fn extend(url: &str, grant: &Reply, not_happened: bool) -> Reply {
     post(url, "/v1/claims/extend", json!({"claim_token": grant.text("claim_token"), "not_happened": not_happened})).await
 }
 
 /// Returns the action, owner and note of the topic's verifications, oldest first.
-async fn audited(url: &str, topic: &str) -> Vec<Value> {
+pub async fn audited(url: &str, topic: &str) -> Vec<Value> {
     let audit = get(url, &format!("/v1/audit?topic={topic}")).await.body;
     let entries =
         audit["entries"].as_array().unwrap().iter().rev().filter(|entry| entry["action"].as_str().unwrap().starts_with("verify-"));
@@ -49,7 +49,7 @@ async fn audited(url: &str, topic: &str) -> Vec<Value> {
 fn work_that_happened_completes_the_key_with_its_result() {
     run(async {
         let url = url("us", 0).await;
-        let topic = holding_topic(&url, "happened").await;
+        let topic = topic_with(&url, "happened", with(holding(HOUR_MS), json!({"keep_key": "always"}))).await;
         let counted = async || series(&metrics(&url).await, "dedup_verifications_total", &[r#"result="happened""#]);
         let before = counted().await;
         hold(&url, &topic, KEY).await;
@@ -62,6 +62,9 @@ fn work_that_happened_completes_the_key_with_its_result() {
         assert_eq!((&duplicate.body["result"]["body"], &duplicate.body["attempt"]), (&json!("ch_1"), &json!(1)));
         assert_eq!(audited(&url, &topic).await, [json!(["verify-happened", "verifier", null])]);
         assert!(counted().await > before);
+        let database = shared().await.region("eu").postgres.connect("dedup_owner").await;
+        let kept = "SELECT x.key FROM dedup.claim_texts x JOIN dedup.claims USING (digest, fence) JOIN dedup.topics t USING (topic_id) WHERE t.name = $1";
+        assert_eq!(database.query_one(kept, &[&topic]).await.unwrap().get::<_, &str>(0), KEY);
         assert_eq!(held_keys(&url, &topic).await, [""; 0]);
     });
 }
@@ -109,7 +112,10 @@ fn failed_verifications_keep_the_time_in_doubt_and_use_no_attempts() {
             let grant = verifying(&url, &topic).await;
             assert_eq!(shown().await, before);
             let release = json!({"claim_token": grant.text("claim_token"), "kind": kind, "note": "no provider"});
-            assert_eq!(post(&url, "/v1/claims/release", release).await.body["state"], "in_doubt");
+            for replayed in [false, true] {
+                let released = post(&url, "/v1/claims/release", release.clone()).await;
+                assert_eq!((&released.body["state"], released.body["replayed"] == true), (&json!("in_doubt"), replayed), "{released:?}");
+            }
             extend(&url, &grant, true).await.fails(409, "lease-lost");
             assert_eq!(shown().await, before);
         }
@@ -186,9 +192,12 @@ fn an_operator_and_a_verifier_never_both_succeed() {
             let topic = holding_topic(&eu, "operator").await;
             hold(&eu, &topic, KEY).await;
             let grant = verifying(&eu, &topic).await;
+            let fence = listed(&eu, &format!("topic={topic}")).await[0]["fence"].clone();
+            let overrule = json!({"key": KEY, "as": "failed", "reason": "checked", "fence": fence, "force": true});
+            let path = format!("/v1/topics/{topic}/records/resolve");
             let verdict =
                 async { if round % 2 == 0 { extend(&us, &grant, true).await } else { complete(&us, &grant.text("claim_token")).await } };
-            let (verified, resolved) = tokio::join!(verdict, resolve(&eu, &topic, KEY, "failed"));
+            let (verified, resolved) = tokio::join!(verdict, post(&eu, &path, overrule));
             assert!((verified.status == 200) != (resolved.status == 200), "{verified:?} {resolved:?}");
         }
     });

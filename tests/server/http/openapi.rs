@@ -28,6 +28,7 @@ fn the_api_documentation_is_complete_and_self_contained() {
             "post /v1/claims/extend/batch",
             "post /v1/topics/{topic}/records/lookup",
             "post /v1/topics/{topic}/records/last-forgotten",
+            "post /v1/topics/{topic}/filter-runs",
             "post /v1/topics/{topic}/records/forget",
             "post /v1/topics/{topic}/records/force-release",
             "get /v1/topics",

@@ -134,7 +134,7 @@ fn an_import_leaves_a_held_key_to_its_operator() {
             crate::held::hold(&url, &name, "eu:held").await;
             expect(&cold, &name, &format!("--into {tier}"), "eu:held\neu:other\n", true, "imported").await;
             let resolve = json!({"key": "eu:held", "as": "retry", "reason": "not charged"});
-            assert_eq!(crate::support::api::post(&url, &format!("/v1/topics/{name}/records/resolve"), resolve).await.status, 200);
+            assert_eq!(crate::support::api::act_on_current(&url, &name, "resolve", resolve).await.status, 200);
             check(&url, &name, json!({"key": "eu:held"})).await.is("first");
             check(&url, &name, json!({"key": "eu:other"})).await.is("duplicate");
         }

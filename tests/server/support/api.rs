@@ -154,6 +154,13 @@ pub async fn release(url: &str, token: &str) -> Reply {
     post(url, "/v1/claims/release", json!({"claim_token": token})).await
 }
 
+/// Sends an operator's action with the fence that its key has now.
+pub async fn act_on_current(url: &str, topic: &str, action: &str, mut body: Value) -> Reply {
+    let found = post(url, &format!("/v1/topics/{topic}/records/lookup"), json!({"key": body["key"], "group": body["group"]})).await;
+    body["fence"] = found.body["home"]["record"]["fence"].clone();
+    post(url, &format!("/v1/topics/{topic}/records/{action}"), body).await
+}
+
 /// Creates a topic with a window of one day in every home, and returns its unique name.
 pub async fn topic(url: &str, name: &str) -> String {
     topic_with(url, name, json!({"window_ms": 86_400_000})).await

@@ -12,13 +12,14 @@ use super::connect::{ConnectArgs, display_value};
 use super::listing::{OutputArgs, Page, list_pages, one_line};
 
 const HEADER: [&str; 12] = ["HOME", "TOPIC", "GROUP", "KEY", "STATE", "OWNER", "ATTEMPT", "AGE_S", "LEASE_S", "FENCE", "RECORD", "NOTE"];
-const STATES: [&str; 5] = ["in_progress", "lapsed", "in_doubt", "exhausted", "released"];
+const STATES: [&str; 6] = ["in_progress", "lapsed", "in_doubt", "verifying", "exhausted", "released"];
 
 /// Subcommands of `dedup claims`.
 #[derive(Debug, clap::Subcommand)]
 pub enum ClaimsCommand {
     /// List unfinished claims across all homes
     ///
+    /// A key in doubt that a consumer is verifying has the STATE `verifying`, and that consumer's OWNER and LEASE_S.
     /// `dedup keys resolve --file` reads these lines, also with --json, and resolves only the attempts that they show.
     List {
         #[command(flatten)]
@@ -68,7 +69,12 @@ async fn list(client: &Client, args: ListArgs) -> anyhow::Result<ExitCode> {
     list_pages(limit, fetch_page, |claims| output.print(claims, HEADER, row)).await
 }
 
-fn row(claim: OpenClaim) -> [String; 12] {
+fn row(mut claim: OpenClaim) -> [String; 12] {
+    if let Some(verification) = claim.extra.get("verification") {
+        claim.state = "verifying".to_owned();
+        claim.owner = Some(display_value(verification.get("owner").or_else(|| verification.get("caller"))));
+        claim.lease_ms_left = verification["lease_ms_left"].as_i64();
+    }
     let text = |text: Option<String>| text.map_or_else(|| "-".to_owned(), |text| one_line(&text));
     let seconds = |ms: i64| format!("{}.{}", ms / 1000, ms % 1000 / 100);
     [

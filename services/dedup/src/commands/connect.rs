@@ -31,10 +31,6 @@ pub struct ConnectArgs {
 }
 
 impl ConnectArgs {
-    pub fn url(&self) -> &str {
-        &self.url
-    }
-
     /// Creates a client for the instance.
     pub fn client(&self) -> anyhow::Result<Client> {
         // Retry only once, so that an interactive command fails quickly if the instance is unreachable.
@@ -72,6 +68,8 @@ pub fn describe_error(error: Error) -> anyhow::Error {
 fn with_flags(detail: &str) -> String {
     detail
         .replace("set force", "pass --force")
+        .replace("set fence", "pass --fence")
+        .replace("set stop_enforcing", "pass --stop-enforcing")
         .replace("set free_unfinished to", "pass --free-unfinished")
         .replace("/records/forget-all", "`dedup keys forget-all`")
 }

@@ -9,6 +9,7 @@ use dedup_client::{Client, Error, Forgotten, RecordRef};
 use dedup_runtime::output::{note, print_error, print_line};
 use futures_util::{StreamExt, stream};
 
+use super::attempt;
 use super::connect::{PENDING, describe_error};
 use super::key_args::ScopeArgs;
 use super::key_file::{self, KeyFile, printable};
@@ -37,7 +38,7 @@ pub struct ForgetArgs {
     /// Forget the key only if it still has this fence, as `dedup keys lookup` shows it
     #[arg(long, conflicts_with = "file")]
     fence: Option<String>,
-    /// Also forget keys that are in progress, in doubt or exhausted, whose work may then run twice
+    /// Forget the key even if it is in progress, in doubt or exhausted, so that its work may run twice. Such a key also needs --fence
     #[arg(long)]
     force: bool,
     /// Key, as `<region>:<id>`. The prefix is optional if the topic has a default region; pinned topics use none
@@ -48,8 +49,8 @@ pub struct ForgetArgs {
 }
 
 impl ForgetArgs {
-    async fn forget(&self, client: &Client, key: &str, dry_run: bool) -> Result<Forgotten, Error> {
-        let (group, reason, fence) = (self.scope.group.clone(), Some(self.reason.clone()), self.fence.clone());
+    async fn forget(&self, client: &Client, key: &str, fence: Option<String>, dry_run: bool) -> Result<Forgotten, Error> {
+        let (group, reason) = (self.scope.group.clone(), Some(self.reason.clone()));
         client.forget(&self.topic, &RecordRef { key: key.to_owned(), group, reason, fence, force: self.force, dry_run }).await
     }
 }
@@ -57,7 +58,12 @@ impl ForgetArgs {
 pub async fn forget(client: &Client, args: &ForgetArgs) -> anyhow::Result<ExitCode> {
     let Some(key) = &args.one_key else { return forget_file(client, args).await };
     let key = args.scope.stored_key(key);
-    let forgotten = args.forget(client, &key, args.dry_run).await.map_err(with_advice)?;
+    let mut forgotten = args.forget(client, &key, args.fence.clone(), args.dry_run).await;
+    if forgotten.as_ref().is_err_and(attempt::can_confirm_after) {
+        let fence = attempt::confirm(client, &args.topic, &key, args.scope.group.clone(), "forget the key").await?;
+        forgotten = args.forget(client, &key, Some(fence), args.dry_run).await;
+    }
+    let forgotten = forgotten.map_err(with_advice)?;
     ensure!(forgotten.removed, "{key}: no record found, so nothing was forgotten; {NO_RECORD_HINT}; {HTTP_KEY_HINT}");
     print_line(format!("{key}: {}", describe(&forgotten, args.dry_run)));
     Ok(report_caches(&forgotten.regions, &forgotten.unheard))
@@ -112,7 +118,7 @@ struct Tally {
 /// Prints a line for each key. A dry run that precedes the real one prints only failures.
 async fn forget_each(client: &Client, args: &ForgetArgs, keys: &[String], dry_run: bool) -> anyhow::Result<Tally> {
     let mut tally = Tally::default();
-    let mut results = stream::iter(keys).map(async |key| (key, args.forget(client, key, dry_run).await)).buffered(CONCURRENCY);
+    let mut results = stream::iter(keys).map(async |key| (key, args.forget(client, key, None, dry_run).await)).buffered(CONCURRENCY);
     while let Some((key, result)) = results.next().await {
         match result {
             Ok(forgotten) => {
@@ -139,7 +145,8 @@ async fn forget_each(client: &Client, args: &ForgetArgs, keys: &[String], dry_ru
 /// Returns whether the error is specific to the key, so that the remaining keys can still be tried.
 fn concerns_one_key(error: &Error) -> bool {
     let is_about_key = error.problem().is_some_and(|problem| problem.extra.get("pointer").is_some_and(|pointer| pointer == "/key"));
-    is_about_key || matches!(error.code(), Some("unfinished-claims" | "record-not-found" | "key-busy" | "unknown-region"))
+    is_about_key
+        || matches!(error.code(), Some("unfinished-claims" | "fence-required" | "record-not-found" | "key-busy" | "unknown-region"))
 }
 
 /// Prints which regions have dropped the keys from their caches. The others may still return `duplicate` for a resent message.

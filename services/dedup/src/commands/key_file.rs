@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use dedup_runtime::output::note;
+use serde::de::IgnoredAny;
 
 use super::claims::{ListedClaim, is_list_header};
 use super::key_args::ScopeArgs;
@@ -33,6 +34,7 @@ pub fn read(path: Option<&Path>, format: &FormatArgs, scope: &ScopeArgs) -> anyh
         decode(file, format.encoding)?.stream.take(INPUT_BYTES_MAX + 1).read_to_end(&mut input)?;
         ensure!(input.len() as u64 <= INPUT_BYTES_MAX, "it has over {KEYS_MAX} keys or 256 MiB; split it");
         let text = String::from_utf8_lossy(without_bom(&input));
+        reject_wrapped_entries(&text)?;
         if json_claims(&text).next().is_some_and(|first| first.is_ok()) {
             let claims = json_claims(&text).collect::<Result<_, _>>();
             return Ok(KeyFile::Claims(distinct(claims.context("each entry must be a whole object of `dedup claims list --json`")?)));
@@ -43,6 +45,19 @@ pub fn read(path: Option<&Path>, format: &FormatArgs, scope: &ScopeArgs) -> anyh
         read_keys(input, format, scope).map(KeyFile::Keys)
     };
     read().context(name)
+}
+
+/// Fails if the entries are in a JSON array or a Markdown code block, or if JSON entries have comments between them.
+fn reject_wrapped_entries(text: &str) -> anyhow::Result<()> {
+    let is_array = text.trim_start().starts_with('[') && serde_json::from_str::<IgnoredAny>(text).is_ok();
+    ensure!(!is_array, "it is a JSON array; write one entry per line, for example with jq -rc '.[]'");
+    let has_json = lines(text).any(|line| line.trim_start().starts_with('{'));
+    for (line, number) in lines(text).map(str::trim_start).zip(1..) {
+        ensure!(!line.starts_with("```") && !line.starts_with("~~~"), "line {number}: this is a Markdown code fence; remove it");
+        let is_comment = ["#", "//", "/*"].iter().any(|start| line.starts_with(start));
+        ensure!(!(has_json && is_comment), "line {number}: this is a comment, which JSON Lines cannot have; remove it");
+    }
+    Ok(())
 }
 
 fn json_claims(text: &str) -> impl Iterator<Item = serde_json::Result<ListedClaim>> {

@@ -124,6 +124,9 @@ fn print_lookup(topic: &str, found: &Lookup, show_result: bool) {
         "expired" => "the window has ended; the next request returns first",
         "in_progress" if has_ended => "the claim has lapsed, because its lease expired; the next claim takes the key over",
         "in_progress" => "the key is claimed; if the lease expires, the topic's on_failure setting decides whether it can be taken over",
+        "in_doubt" if home.is_some_and(|home| home["record"]["verification"].is_object()) => {
+            "the outcome is unknown, and a consumer is verifying it; wait for the result"
+        }
         "in_doubt" => "the outcome is unknown; unless a consumer verifies the key, run `dedup keys resolve`",
         "exhausted" => "max_attempts was reached; requests return exhausted until an operator runs `dedup keys resolve`",
         "issued" => "an issued idempotency key that has not been used yet",
@@ -145,6 +148,10 @@ fn print_lookup(topic: &str, found: &Lookup, show_result: bool) {
         for (name, value) in known.chain(others) {
             let value = match (name, value) {
                 ("expires_at", Value::Null) => "never".to_owned(),
+                ("verification", _) => {
+                    let verifier = display_value(value.get("owner").or_else(|| value.get("caller")));
+                    format!("by {verifier}, with a lease until {}", display_value(value.get("lease_expires_at")))
+                }
                 ("result", Value::Object(_)) if !show_result => "stored; pass --show-result to print it".to_owned(),
                 _ => display_value(Some(value)),
             };
@@ -169,7 +176,7 @@ fn field_meaning(name: &str, value: &str, state: &str) -> Option<&'static str> {
 }
 
 /// The fields of a record, in display order.
-const FIELDS: [&str; 13] = [
+const FIELDS: [&str; 14] = [
     "first_seen_at",
     "first_seen_between",
     "ends_at",
@@ -181,6 +188,7 @@ const FIELDS: [&str; 13] = [
     "has_fingerprint",
     "owner",
     "note",
+    "verification",
     "segment",
     "result",
 ];

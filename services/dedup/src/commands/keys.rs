@@ -74,8 +74,8 @@ pub enum KeysCommand {
     },
     /// Release an open claim regardless of its owner, unless it is in doubt (audited)
     ///
-    /// The next claim returns `first`, unless the topic's `max_attempts` is used up. Make sure that the owner has stopped
-    /// processing the key.
+    /// The next claim returns `first`, unless the topic's `max_attempts` is used up. On a topic that holds failed work, the key is in
+    /// doubt instead. Make sure that the owner has stopped processing the key.
     ForceRelease {
         #[command(flatten)]
         connect: ConnectArgs,
@@ -86,6 +86,9 @@ pub enum KeysCommand {
         reason: String,
     },
     /// Set the outcome of a claim that is in doubt, exhausted or abandoned by its owner, or of many held keys (audited)
+    ///
+    /// `--as retry` and `--as failed` must name the attempt that you have checked: pass --fence, or lines of `dedup claims list`. On a
+    /// terminal, the command shows the attempt and asks instead.
     ///
     /// With --file, it prints what happened to each key. Exits with code 1 if a key failed, is still running or has changed, or if none
     /// has a record.
@@ -136,6 +139,9 @@ async fn force_release(client: &Client, key: KeyArgs, reason: String) -> anyhow:
     let attempt = format!("attempt {} by {owner} (fence {})", released.attempt, released.fence);
     print_line(match released.replayed {
         true => format!("{text}: {attempt} has already been released"),
+        false if released.extra.get("state").is_some_and(|state| state == "in_doubt") => {
+            format!("{text}: released {attempt}; the key is in doubt until it is verified or resolved")
+        }
         false => format!("{text}: released {attempt}; the next claim returns first, unless max_attempts is used up"),
     });
     report_homes(released.decided_in.as_deref(), &released.incomplete)

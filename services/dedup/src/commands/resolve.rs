@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{anyhow, bail, ensure};
-use dedup_client::{Client, FindKey, Resolve, ResolveBatch, ResolveItem, ResolveResult};
+use dedup_client::{Client, FindKey, Resolve, ResolveBatch, ResolveItem, ResolveResult, StoredResult};
 use dedup_runtime::output::{note, print_line};
 
+use super::attempt;
 use super::connect::describe_error;
 use super::key_args::ScopeArgs;
 use super::key_file::{self, KeyFile, printable};
@@ -44,7 +45,10 @@ pub struct ResolveArgs {
     /// Resolve the key only if it still has this fence, as `dedup claims list` shows it
     #[arg(long, conflicts_with = "file")]
     fence: Option<String>,
-    /// Resolve the key even if its lease is still active. Stop its owner first
+    /// Result that duplicates receive: the JSON of what the handler would have returned, or `null`
+    #[arg(long, value_name = "JSON", value_parser = parse_result, conflicts_with_all = ["file", "dry_run"])]
+    result: Option<StoredResult>,
+    /// Resolve the key even if the lease of its owner or verifier is still active. Stop that worker first
     #[arg(long, conflicts_with_all = ["file", "dry_run"])]
     force: bool,
     /// Key, as `<region>:<id>`. The prefix is optional if the topic has a default region; pinned topics use none
@@ -74,6 +78,11 @@ impl ResolveAs {
             Self::Retry => ("retry", "the next claim returns first and starts at attempt 1"),
         }
     }
+}
+
+fn parse_result(json: &str) -> Result<StoredResult, String> {
+    serde_json::from_str::<serde::de::IgnoredAny>(json).map_err(|error| format!("it is not JSON ({error}); a text needs double quotes"))?;
+    Ok(StoredResult::from_bytes("application/json", json.as_bytes()))
 }
 
 /// A key to resolve, with its name in the output.
@@ -108,8 +117,15 @@ pub async fn resolve(client: &Client, args: &ResolveArgs) -> anyhow::Result<Exit
 async fn resolve_one(client: &Client, args: &ResolveArgs, key: String) -> anyhow::Result<ExitCode> {
     let (outcome_name, meaning) = args.outcome.describe();
     let (group, reason, fence) = (args.scope.group.clone(), args.reason.clone(), args.fence.clone());
-    let request = Resolve { key: key.clone(), group, outcome: outcome_name.to_owned(), result: None, reason, fence, force: args.force };
-    let resolved = client.resolve(&args.topic, &request).await.map_err(|error| {
+    let (outcome, result) = (outcome_name.to_owned(), args.result.clone());
+    let mut request = Resolve { key: key.clone(), group, outcome, result, reason, fence, force: args.force };
+    let mut resolved = client.resolve(&args.topic, &request).await;
+    if resolved.as_ref().is_err_and(attempt::can_confirm_after) {
+        let action = format!("resolve it as {outcome_name}");
+        request.fence = Some(attempt::confirm(client, &args.topic, &key, request.group.clone(), &action).await?);
+        resolved = client.resolve(&args.topic, &request).await;
+    }
+    let resolved = resolved.map_err(|error| {
         let is_held_elsewhere = error.problem().is_some_and(|problem| problem.extra.contains_key("held_in_groups"));
         if is_held_elsewhere { anyhow!("{}; pass that group with --group", describe_error(error)) } else { describe_error(error) }
     })?;
@@ -138,6 +154,9 @@ impl<'k> Tally<'k> {
     fn add(&mut self, item: &'k ResolveItem, result: &ResolveResult, outcome: ResolveAs) -> String {
         let state = result.state.as_deref().unwrap_or_default();
         let cause = match (result.status.as_deref(), state) {
+            (None, _) if result.problem.as_ref().is_some_and(|problem| problem.code == "fence-required") => {
+                "it names no attempt; pass its line of `dedup claims list`, or the key with --fence".to_owned()
+            }
             (None, _) => result.problem.as_ref().and_then(|problem| problem.detail.clone()).unwrap_or_else(|| "no result".to_owned()),
             _ if !result.incomplete.is_empty() => {
                 format!("it may still be held in {}, which did not respond", result.incomplete.join(", "))
@@ -152,6 +171,7 @@ impl<'k> Tally<'k> {
                 };
             }
             (Some("changed"), _) => "a later attempt is held, so check the key again".to_owned(),
+            (Some("verifying"), _) => "a consumer is verifying it".to_owned(),
             (_, "done") if item.fence.is_some() && outcome == ResolveAs::Retry => {
                 "it is done, so it runs again only if you forget it".to_owned()
             }

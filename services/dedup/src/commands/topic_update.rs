@@ -12,7 +12,7 @@ const ATTEMPTS: usize = 20;
 
 /// Writes the topic back only if it is still as it was read. After a concurrent change it starts again, unless that
 /// changed one of the same settings.
-pub async fn update(client: &Client, topic: &str, given: &Settings, free_unfinished: u32) -> anyhow::Result<Applied> {
+pub async fn update(client: &Client, topic: &str, given: &Settings, options: &PutOptions) -> anyhow::Result<Applied> {
     ensure!(!given.is_empty(), "pass at least one setting to change, for example --window 30d");
     let mut original = None;
     for _ in 0..ATTEMPTS {
@@ -29,10 +29,7 @@ pub async fn update(client: &Client, topic: &str, given: &Settings, free_unfinis
         }
         settings.extend(given.clone());
         // This is sent even if it seems to change nothing, because the copy that was read may be stale.
-        match client
-            .put_topic_with(topic, &policy_of(settings)?, &PutOptions { if_match: Some(etag), free_unfinished, dry_run: false })
-            .await
-        {
+        match client.put_topic_with(topic, &policy_of(settings)?, &PutOptions { if_match: Some(etag), ..*options }).await {
             Ok(put) => return Ok(Applied::put(topic, if put.changes().next().is_some() { "updated" } else { "unchanged" }, &put)),
             Err(error) if error.code() == Some("version-differs") => {}
             Err(error) => return Err(describe_error(error)),

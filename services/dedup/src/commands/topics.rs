@@ -55,9 +55,8 @@ pub enum TopicsCommand {
         /// How long new keys are retained: 7d, 24h, 15m, 90s or forever
         #[arg(long, value_parser = parse_window)]
         window: Option<Window>,
-        /// Let the change free up to this many keys that are in doubt or out of attempts, whose work may then run twice
-        #[arg(long, value_name = "NUMBER", default_value_t = 0)]
-        free_unfinished: u32,
+        #[command(flatten)]
+        confirmed: ConfirmationArgs,
         #[command(flatten)]
         policies: PolicyArgs,
     },
@@ -76,9 +75,8 @@ pub enum TopicsCommand {
         /// Show what would change, and change nothing
         #[arg(long)]
         dry_run: bool,
-        /// Let the change free up to this many keys per topic that are in doubt or out of attempts, whose work may then run twice
-        #[arg(long, value_name = "NUMBER", default_value_t = 0)]
-        free_unfinished: u32,
+        #[command(flatten)]
+        confirmed: ConfirmationArgs,
     },
     /// List all topics and their settings
     List {
@@ -92,13 +90,31 @@ pub enum TopicsCommand {
     },
     /// Delete a topic (audited)
     ///
-    /// It fails, and changes nothing, while the topic may have keys whose window has not ended, or keys that are held.
+    /// It fails, and changes nothing, while the topic may have keys whose window has not ended, or keys that are held. To delete it
+    /// sooner, run `dedup keys forget-all` first.
     Delete {
         #[command(flatten)]
         connect: ConnectArgs,
         /// Name of the topic
         name: String,
     },
+}
+
+/// Confirms changes after which work may run twice.
+#[derive(Debug, clap::Args)]
+pub struct ConfirmationArgs {
+    /// Let the change free up to this many keys per topic that are in doubt or out of attempts, whose work may then run twice
+    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+    free_unfinished: u32,
+    /// Let a topic that holds failed work change to observe mode, in which even its completed work can run again
+    #[arg(long)]
+    stop_enforcing: bool,
+}
+
+impl ConfirmationArgs {
+    fn options(&self, dry_run: bool) -> PutOptions {
+        PutOptions { if_match: None, free_unfinished: self.free_unfinished, stop_enforcing: self.stop_enforcing, dry_run }
+    }
 }
 
 /// Runs the subcommand.
@@ -109,13 +125,12 @@ pub async fn run(command: TopicsCommand) -> anyhow::Result<ExitCode> {
             let others = [("window_ms", json!(window)), ("pinned_region", json!(pinned_region)), ("default_region", json!(default_region))];
             Ok(applied::apply_all(&[(name, policies.settings(&others))], async |topic, given| create(&client, topic, given).await).await)
         }
-        TopicsCommand::Update { connect, name, window, free_unfinished, policies } => {
+        TopicsCommand::Update { connect, name, window, confirmed, policies } => {
             let (client, given) = (connect.client()?, policies.settings(&[("window_ms", json!(window))]));
-            Ok(applied::apply_all(&[(name, given)], async |topic, given| update(&client, topic, given, free_unfinished).await).await)
+            Ok(applied::apply_all(&[(name, given)], async |topic, given| update(&client, topic, given, &confirmed.options(false)).await)
+                .await)
         }
-        TopicsCommand::Apply { connect, file, dry_run, free_unfinished } => {
-            apply(&connect.client()?, &file, &PutOptions { if_match: None, free_unfinished, dry_run }).await
-        }
+        TopicsCommand::Apply { connect, file, dry_run, confirmed } => apply(&connect.client()?, &file, &confirmed.options(dry_run)).await,
         TopicsCommand::List { connect, ms, output } => list(&connect.client()?, ms, output).await,
         TopicsCommand::Delete { connect, name } => {
             connect.client()?.delete_topic(&name).await.map_err(describe_error)?;

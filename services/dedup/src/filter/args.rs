@@ -22,8 +22,7 @@ use crate::reader::FormatArgs;
 A key that is blank, exceeds 512 bytes with its prefix, is not UTF-8, has control characters or starts with line-sha256- is
 replaced by its SHA-256: <region>:line-sha256-<hex>. A line is bad if its key is missing or the service rejects its key.
 If a run stops early, its output is correct up to that point and consists of whole lines. If it may have recorded
-more lines, further runs in that topic and group fail until you resume it. Such runs are remembered in
-$XDG_STATE_HOME/dedup/filter (default: ~/.local/state/dedup/filter).
+more lines, further runs in that topic and group fail until you resume or abandon it, on any machine.
 
 Exit codes:
   0         success
@@ -62,6 +61,9 @@ pub struct FilterArgs {
     /// for different input.
     #[arg(long, value_name = "RUN_ID", value_parser = RunId::parse)]
     pub resume: Option<RunId>,
+    /// Give up the lines that this interrupted run has recorded but not printed, so that it no longer blocks new runs
+    #[arg(long, value_name = "RUN_ID", value_parser = RunId::parse)]
+    pub abandon: Vec<RunId>,
     /// How to handle lines whose key is missing or rejected
     #[arg(long, value_enum, default_value_t = OnBadLine::Report)]
     pub on_bad_line: OnBadLine,

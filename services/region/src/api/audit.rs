@@ -75,5 +75,5 @@ async fn entries(
     let fetch = async |home, before, max_entries| service.store.admin().audit(home, topics, records, before, max_entries, deadline).await;
     let found = newest_page(service.store.table(), cursor, limit, fetch).await?;
     let entries = found.entries.into_iter().map(|(home, entry)| OperatorAction::new(home, entry)).collect();
-    Ok(AuditResponse { entries, next_cursor: found.next_cursor, incomplete: found.incomplete })
+    Ok(AuditResponse { entries, next_cursor: found.next_cursor, incomplete: service.with_unconfigured_homes(found.incomplete) })
 }

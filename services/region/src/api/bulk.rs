@@ -110,6 +110,7 @@ pub async fn start_job(
     if from_ms >= to_ms {
         return Err(Problem::field("/to", "must be after from"));
     }
+    service.store.topics().require_configured_homes().map_err(|e| topics_problem(&e))?;
     let group = group.map(|g| g.as_str().to_owned());
     if let Some(group) = &group {
         service.store.admin().require_group(&policy.topic, group, deadline).await.map_err(|e| topics_problem(&e))?;
@@ -163,7 +164,8 @@ pub async fn job(request: HttpRequest, path: Path<String>, service: Data<Service
     let found = service.store.admin().job(id, deadline).await;
     let spec = found.iter().find_map(|(_, j)| j.as_ref().ok().and_then(Option::as_ref)).map(|j| j.spec.clone());
     let spec = spec.filter(|spec| caller.may_use(&spec.topic)).ok_or_else(missing)?;
-    let homes: BTreeMap<String, JobProgress> = found.into_iter().map(|(home, j)| (home, job_progress(j))).collect();
+    let unconfigured = service.store.homes().unconfigured().into_iter().map(|home| (home, job_progress(Err(()))));
+    let homes: BTreeMap<String, JobProgress> = found.into_iter().map(|(home, j)| (home, job_progress(j))).chain(unconfigured).collect();
     Ok(ok(&JobResponse {
         job_id: id.to_string(),
         topic: spec.topic.to_string(),

@@ -86,7 +86,7 @@ pub async fn list_conflicts(
     let fetch = async |home, before, max_entries| service.store.fallbacks().conflicts(home, &query, before, max_entries, deadline).await;
     let found = newest_page(table, cursor, limit, fetch).await?;
     let conflicts = found.entries.into_iter().map(|(home, conflict)| ConflictDetails::new(home, conflict)).collect();
-    Ok(ConflictsResponse { conflicts, next_cursor: found.next_cursor, incomplete: found.incomplete })
+    Ok(ConflictsResponse { conflicts, next_cursor: found.next_cursor, incomplete: service.with_unconfigured_homes(found.incomplete) })
 }
 
 fn since(text: &str) -> Result<i64, Problem> {
@@ -227,7 +227,7 @@ async fn acknowledge_topic(
     let calls = table
         .iter()
         .map(|(home, _)| service.store.fallbacks().acknowledge_topic(home, topic.as_str(), before_ms, ACKNOWLEDGED_MAX, by, deadline));
-    let mut body = AcknowledgeManyResponse::default();
+    let mut body = AcknowledgeManyResponse { incomplete: service.store.homes().unconfigured(), ..AcknowledgeManyResponse::default() };
     for ((_, home), result) in table.iter().zip(join_all(calls).await) {
         match result {
             Ok(acknowledged) => {

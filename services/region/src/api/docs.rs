@@ -1,6 +1,6 @@
 //! Serves the OpenAPI document and Swagger UI. All assets are embedded, so the page needs no other host.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use actix_web::http::header::{CONTENT_ENCODING, ContentEncoding, ContentType};
 use actix_web::web::Path;
@@ -12,7 +12,8 @@ use crate::http::problem::{Code, Problem};
 
 /// Serves the OpenAPI document.
 pub async fn openapi() -> HttpResponse {
-    HttpResponse::Ok().content_type(ContentType::json()).body(openapi_json())
+    static DOCUMENT: LazyLock<String> = LazyLock::new(openapi_json);
+    HttpResponse::Ok().content_type(ContentType::json()).body(DOCUMENT.as_str())
 }
 
 /// Redirects `/docs` to `/docs/`.

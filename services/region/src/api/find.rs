@@ -102,7 +102,7 @@ pub async fn find_records<'k>(
         }
     }
     matches.sort_by(|a, b| (&a.policy.topic, a.group.as_str()).cmp(&(&b.policy.topic, b.group.as_str())));
-    let incomplete = found.incomplete.into_iter().map(|home| service.home_name(home)).collect();
+    let incomplete = service.with_unconfigured_homes(found.incomplete.into_iter().map(|home| service.home_name(home)).collect());
     Ok(FoundRecords { matches, searched: found.searched, truncated, incomplete })
 }
 

@@ -2,6 +2,7 @@
 
 use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
+use dedup_core::OnFailure;
 use dedup_store::{AdminAction, ClaimActionOutcome, ClaimActionResult};
 
 use super::ok;
@@ -13,9 +14,9 @@ use crate::wire::{ForceReleaseRequest, ForceReleaseResponse};
 
 /// Force-release a claim
 ///
-/// Releases an open claim regardless of its owner, unless it is in doubt. The next claim in any region gets `first`. Make
-/// sure that the owner has stopped working: it only finds out on its next request, which fails with `lease-lost`. The action is recorded in
-/// the audit log.
+/// Releases an open claim regardless of its owner, unless it is in doubt. The next claim in any region gets `first`, but
+/// under `on_failure: hold` the key is in doubt instead. Make sure that the owner has stopped working: it only finds out on its next
+/// request, which fails with `lease-lost`. The action is recorded in the audit log.
 #[utoipa::path(post, path = "/v1/topics/{topic}/records/force-release", tag = "operators",
     params(("topic" = String, Path, description = "Topic name, or `machine%2F<name>` for the claim of an event.")),
     request_body = ForceReleaseRequest,
@@ -49,6 +50,12 @@ pub(super) fn fence_differs() -> Problem {
         .with("pointer", "/fence")
 }
 
+/// Returns the problem for an operator's request that could free held or running work, and names no attempt.
+pub(super) fn fence_required() -> Problem {
+    let detail = "the key is held or running, so nothing was done; look it up or list it, check that attempt's work, and set fence";
+    Problem::new(Code::FenceRequired, detail).with("pointer", "/fence")
+}
+
 /// Implements [`force_release`]. The console calls it too.
 pub async fn force_release_key(service: &Service, call: &TopicCall<ForceReleaseRequest>) -> Result<ForceReleaseResponse, Problem> {
     let TopicCall { caller, deadline, input, policy } = call;
@@ -78,7 +85,7 @@ pub async fn force_release_key(service: &Service, call: &TopicCall<ForceReleaseR
     let incomplete = incomplete.into_iter().map(|id| service.home_name(id)).collect();
     match outcome {
         ClaimActionOutcome::Applied { attempt, fence, owner, replayed } => Ok(ForceReleaseResponse {
-            state: "released",
+            state: if policy.policies.on_failure == OnFailure::Hold { "in_doubt" } else { "released" },
             key: key.as_str().to_owned(),
             group: group.as_str().to_owned(),
             home_region: service.home_name(key.home()),
@@ -90,7 +97,8 @@ pub async fn force_release_key(service: &Service, call: &TopicCall<ForceReleaseR
             replayed,
         }),
         ClaimActionOutcome::Changed => Err(fence_differs()),
-        ClaimActionOutcome::Rejected => {
+        ClaimActionOutcome::FenceRequired => Err(fence_required()),
+        ClaimActionOutcome::Rejected { .. } => {
             let detail = "the key is in doubt; find out whether its work was done, and resolve it";
             Err(Problem::new(Code::UnfinishedClaims, detail).with("state", "in_doubt"))
         }

@@ -7,7 +7,7 @@ use dedup_store::{AdminAction, ForgetOutcome, OpenState, TopicsError};
 
 use super::bulk::invalidation_status;
 use super::find::find_key;
-use super::force_release::fence_differs;
+use super::force_release::{fence_differs, fence_required};
 use super::ok;
 use super::topic_call::{TopicCall, read_call};
 use super::topics::topics_problem;
@@ -19,7 +19,7 @@ use crate::wire::{FindRequest, ForgetRequest, ForgetResponse};
 /// Forget a key
 ///
 /// Removes the key from its home region and invalidates it in the caches of every region. A key that is in progress, in doubt or
-/// exhausted needs `force`. The action is recorded in the audit log.
+/// exhausted needs `force` and its `fence`. The action is recorded in the audit log.
 #[utoipa::path(post, path = "/v1/topics/{topic}/records/forget", tag = "records",
     params(("topic" = String, Path, description = "Topic name.")),
     request_body = ForgetRequest,
@@ -27,7 +27,8 @@ use crate::wire::{FindRequest, ForgetRequest, ForgetResponse};
         (status = 200, body = ForgetResponse),
         (status = 404, description = "`record-not-found`: the request names no group, and only other groups have the key. \
             `group-not-found`: the group has not used the topic."),
-        (status = 409, description = "`unfinished-claims`: the key needs `force`. `fence-differs`: it no longer has the `fence`."),
+        (status = 409, description = "`unfinished-claims`: the key needs `force`. `fence-required`: it also needs `fence`. \
+            `fence-differs`: it no longer has the `fence`."),
         (status = 503, description = "The home region is unavailable.")
     ))]
 pub async fn forget(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
@@ -50,6 +51,7 @@ pub async fn forget_key(service: &Service, call: &TopicCall<ForgetRequest>) -> R
         ForgetOutcome::Removed | ForgetOutcome::Replayed => {}
         ForgetOutcome::Absent => check_group(service, call).await?,
         ForgetOutcome::Changed => return Err(fence_differs()),
+        ForgetOutcome::FenceRequired => return Err(fence_required()),
         ForgetOutcome::Unfinished(state) => return Err(unfinished(state)),
     }
     // `unheard` lists the instances that are out of contact and may still have the key cached.
@@ -60,7 +62,8 @@ pub async fn forget_key(service: &Service, call: &TopicCall<ForgetRequest>) -> R
 
 fn unfinished(state: OpenState) -> Problem {
     let remedy = if state == OpenState::InProgress { "let it finish" } else { "resolve it" };
-    let detail = format!("the key is {}, so forgetting it could repeat its work; {remedy} first, or set force", state.as_str());
+    let detail =
+        format!("the key is {}, so forgetting it could repeat its work; {remedy} first, or set force and set fence", state.as_str());
     Problem::new(Code::UnfinishedClaims, detail).with("state", state.as_str())
 }
 

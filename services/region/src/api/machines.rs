@@ -102,6 +102,7 @@ pub async fn put_machine(
         pin_if_new: service.pin_new_topics.clone(),
         omits_on_failure: false,
         free_unfinished: 0,
+        stop_enforcing: false,
         dry_run: false,
         actor: caller.name().to_owned(),
     };
@@ -169,7 +170,7 @@ fn machines_problem(error: &TopicsError) -> Problem {
             )
             .with("entities", entities)
         }
-        TopicsError::InUse { homes } => {
+        TopicsError::InUse { homes, .. } => {
             Problem::new(Code::MachineInUse, "the state machine still has entities or retained events").with("homes", homes.clone())
         }
         other => topics_problem(other),

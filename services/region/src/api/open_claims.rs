@@ -31,7 +31,7 @@ use crate::wire::{OpenClaimDetails, OpenClaimsResponse};
             description = "`in_progress`, `lapsed`, `in_doubt`, `exhausted` or `released`. Default: all except `released`."),
         ("group" = Option<String>, Query, description = "Filter by consumer group."),
         ("note" = Option<String>, Query, description = "Only claims whose note, usually the error, contains this text. Case is ignored."),
-        ("owner" = Option<String>, Query, description = "Only claims whose owner contains this text. Case is ignored."),
+        ("owner" = Option<String>, Query, description = "Only claims whose owner or verifier contains this text. Case is ignored."),
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Maximum number of entries per page. Default: 100."),
         ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page.")
     ),
@@ -104,10 +104,14 @@ async fn topics_of(service: &Service, caller: &Caller, topic: Option<&str>) -> R
     })
 }
 
+/// No note or owner is longer.
+const FILTER_BYTES_MAX: usize = 1024;
+
 /// Returns a parameter's search text. It must not contain NUL, which Postgres rejects.
 fn text_filter<'p>(params: &'p Params, name: &str) -> Result<Option<&'p str>, Problem> {
     match params.get(name) {
         Some(text) if text.contains('\0') => Err(parameter(name, "must not contain a NUL character")),
+        Some(text) if text.len() > FILTER_BYTES_MAX => Err(parameter(name, "must be at most 1,024 bytes")),
         text => Ok(text),
     }
 }
@@ -155,7 +159,7 @@ async fn page(
         }
         after = OpenClaimCursor::START;
     }
-    Ok(OpenClaimsResponse { claims, next_cursor, incomplete: cursor.skipped })
+    Ok(OpenClaimsResponse { claims, next_cursor, incomplete: service.with_unconfigured_homes(cursor.skipped) })
 }
 
 /// Encodes a position within one home for the cursor: the topic's id, and the sort key of a claim in that topic.

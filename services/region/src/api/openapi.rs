@@ -31,6 +31,7 @@ use crate::http::problem::Code;
         api::lookup,
         api::find,
         api::last_forgotten,
+        api::report_run,
         api::forget,
         api::forget_all,
         api::start_job,

@@ -14,7 +14,7 @@ use super::topic_call::{TopicCall, read_call};
 use crate::http::problem::Problem;
 use crate::service::Service;
 use crate::wire::parse::{parse_group, parse_key};
-use crate::wire::{CacheState, HomeState, LookupRequest, LookupResponse, RecordDetails, ResultResponse, time_text};
+use crate::wire::{CacheState, HomeState, LookupRequest, LookupResponse, RecordDetails, ResultResponse, VerificationDetails, time_text};
 
 /// Look up a key
 ///
@@ -58,6 +58,7 @@ pub async fn lookup(request: HttpRequest, path: Path<String>, payload: Payload, 
         has_fingerprint: Some(r.fingerprint.is_some()),
         owner: home.owner.clone(),
         note: home.note.clone(),
+        verification: home.verification.clone().map(|verification| VerificationDetails::new(verification, home.home_ms)),
         result: r.result.as_ref().filter(|x| !x.omitted).map(|x| ResultResponse::new(x)),
     });
     Ok(ok(&LookupResponse {

@@ -7,7 +7,7 @@ use dedup_store::{AdminAction, ClaimActionOutcome, ClaimActionResult, Resolution
 
 use super::find::find_key;
 use super::finish::parse_result;
-use super::force_release::{fence_differs, not_open};
+use super::force_release::{fence_differs, fence_required, not_open};
 use super::ok;
 use super::topic_call::{TopicCall, read_claim_call};
 use crate::http::problem::{Code, Problem};
@@ -17,16 +17,17 @@ use crate::wire::{FindRequest, ResolveAs, ResolveRequest, ResolveResponse};
 
 /// Resolve an unfinished record
 ///
-/// Applies to a record that is `lapsed`, `in_doubt`, `released` or `exhausted`, and with `force` to one that is `in_progress`. Either marks
-/// it as done with the given outcome, or lets it be claimed again from attempt 1. The previous owner gets `lease-lost` on its next request.
-/// The action is recorded in the audit log.
+/// Applies to a record that is `lapsed`, `in_doubt`, `released` or `exhausted`, and with `force` to one that is `in_progress` or being
+/// verified. Either marks it as done with the given outcome, or lets it be claimed again from attempt 1. The previous owner gets
+/// `lease-lost` on its next request. The action is recorded in the audit log.
 #[utoipa::path(post, path = "/v1/topics/{topic}/records/resolve", tag = "operators",
     params(("topic" = String, Path, description = "Topic name, or `machine%2F<name>` for the claim of an event.")),
     request_body = ResolveRequest,
     responses(
         (status = 200, body = ResolveResponse),
         (status = 404, description = "`record-not-found`: the key has no unfinished record. See `state`, and `held_in_groups`."),
-        (status = 409, description = "`unfinished-claims`: the lease is active. `fence-differs`: the key no longer has the `fence`."),
+        (status = 409, description = "`unfinished-claims`: a lease is active. `fence-differs`: the key no longer has the `fence`. \
+            `fence-required`: the key is held or running, and the request needs its `fence`."),
         (status = "4XX", description = "The request is invalid or not permitted."),
         (status = 503, description = "The home region is unavailable.")
     ))]
@@ -90,7 +91,12 @@ pub async fn resolve_key(service: &Service, call: &TopicCall<ResolveRequest>) ->
         }),
         // The key no longer has the `fence` that the request names.
         ClaimActionOutcome::Changed => Err(fence_differs()),
-        ClaimActionOutcome::Rejected => {
+        ClaimActionOutcome::FenceRequired => Err(fence_required()),
+        ClaimActionOutcome::Rejected { is_verifying: true } => {
+            let detail = "a consumer is verifying the key, and its lease is active; wait for its result, or stop it and set force";
+            Err(Problem::new(Code::UnfinishedClaims, detail).with("state", "in_doubt").with("verifying", true))
+        }
+        ClaimActionOutcome::Rejected { is_verifying: false } => {
             let detail = "the key's lease is active, so its work may still be running; wait for it, or stop its owner and set force";
             Err(Problem::new(Code::UnfinishedClaims, detail).with("state", "in_progress"))
         }

@@ -9,6 +9,7 @@ use dedup_runtime::config::Role;
 use dedup_store::{HeldResult, HeldStatus, RecordName, Resolution, ResolveHeld};
 use uuid::Uuid;
 
+use super::force_release::fence_required;
 use super::ok;
 use super::topic_call::{TopicCall, read_call};
 use crate::http::body;
@@ -29,7 +30,8 @@ pub struct HeldKeys {
 /// Resolve held keys
 ///
 /// Resolves those of the keys that are still `in_doubt` or `exhausted`, and records each in the audit log. Keys in any other state are
-/// left unchanged, so a claim that is running never loses its lease. To store a result, resolve the key by itself.
+/// left unchanged, so a claim or verification that is running never loses its lease.
+/// To store a result, resolve the key by itself.
 #[utoipa::path(post, path = "/v1/topics/{topic}/records/resolve/batch", tag = "operators",
     params(("topic" = String, Path, description = "Topic name.")),
     request_body = ResolveBatch,
@@ -79,12 +81,15 @@ pub async fn resolve_held(service: &Service, call: &TopicCall<HeldKeys>) -> Resu
     let mut results = service.store.admin().resolve_held(&held, *deadline).await.into_iter();
 
     let result = |item: Result<(RecordName<'_>, Option<Fence>), Problem>| {
-        let (name, _) = item?;
+        let (name, fence) = item?;
         let result = results.next().expect("one result per record").map_err(|rejection| {
             let problem = service.rejection_problem(caller, topic, rejection);
             if let RecordName::Key(_, key) = &name { service.add_home_name(problem, key.home()) } else { problem }
-        });
-        Ok(result_body(service, &name, result?, dry_run))
+        })?;
+        if result.status == HeldStatus::Changed && fence.is_none() {
+            return Err(fence_required());
+        }
+        Ok(result_body(service, &name, result, dry_run))
     };
     Ok(parsed.into_iter().map(result).collect())
 }
@@ -121,8 +126,13 @@ fn result_body(service: &Service, name: &RecordName<'_>, result: HeldResult, dry
         HeldStatus::Held => "resolved",
         HeldStatus::Replayed => "already_resolved",
         HeldStatus::Changed => "changed",
+        HeldStatus::Verifying => "verifying",
         HeldStatus::NotHeld => "not_held",
     };
-    let incomplete = result.incomplete.into_iter().map(|home| service.home_name(home)).collect();
+    let mut incomplete: Vec<String> = result.incomplete.into_iter().map(|home| service.home_name(home)).collect();
+    // An id does not show its record's home.
+    if matches!(name, RecordName::Id(_)) && result.state == "absent" {
+        incomplete = service.with_unconfigured_homes(incomplete);
+    }
     ResolveResult { status, state: result.state, key, group, incomplete }
 }

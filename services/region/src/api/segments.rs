@@ -22,7 +22,7 @@ pub async fn segments(request: HttpRequest, service: Data<Service>) -> Result<Ht
     Params::read(&request, &[])?;
     let deadline = service.deadline_of(&request)?;
     let _permit = service.list_limit.acquire(&request, deadline).await?;
-    let mut body = SegmentsResponse { segments: Vec::new(), incomplete: Vec::new() };
+    let mut body = SegmentsResponse { segments: Vec::new(), incomplete: service.store.homes().unconfigured() };
     for (home, found) in service.store.homes().segments(deadline).await {
         match found {
             Ok(found) => body.segments.extend(found.into_iter().map(|(segment, loaded)| SegmentDetails::new(&home, &segment, loaded))),

@@ -74,7 +74,9 @@ async fn deployment_stats(service: &Service, scope: Option<&[String]>, minutes: 
     let homes = join_all(store.table().iter().map(|(id, _)| store.homes().stats(id, &periods, deadline)));
     let (homes, mut history) = join(homes, history::read(store, scope, None, minutes, deadline)).await;
     // A region's `series` has its counts by topic and home, and `sources` has the same counts by topic and consumer group.
-    let regions: Vec<Region<'_, 1>> = by_region(service, homes.iter().map(|stats| stats.as_ref().ok()), scope);
+    let unconfigured = store.homes().unconfigured();
+    let mut regions: Vec<Region<'_, 1>> = by_region(service, homes.iter().map(|stats| stats.as_ref().ok()), scope);
+    regions.extend(unconfigured.iter().map(|home| Region::unconfigured(home)));
     let stats = regions.iter().flat_map(|region| {
         let active = region.series.iter().filter(|(_, [counts])| counts.requests() > 0);
         active.map(|((topic, home), [counts])| TopicStats::new(Some(region.name), topic, home, counts))

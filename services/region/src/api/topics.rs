@@ -13,7 +13,9 @@ use crate::http::problem::{Code, Problem};
 use crate::http::query::{Params, parameter};
 use crate::service::{Service, parse_topic};
 use crate::wire::parse::{lease, parse_window, token_lifetime};
-use crate::wire::{DeleteTopicResponse, PutTopicRequest, PutTopicResponse, SettingChange, TopicResponse, TopicsResponse, UnfinishedCounts};
+use crate::wire::{
+    DeleteTopicResponse, PutTopicRequest, PutTopicResponse, SettingChange, TopicResponse, TopicsResponse, UnfinishedCounts, time_text,
+};
 
 /// The default of a topic's `lease_ms`.
 const LEASE_MS: u64 = 30_000;
@@ -27,14 +29,15 @@ const LEASE_MS: u64 = 30_000;
         ("topic" = String, Path, description = "Topic name."),
         ("If-Match" = Option<String>, Header, description = "Apply the request only if the current ETag matches this value."),
         ("dry_run" = Option<bool>, Query, description = "Report the changes and the keys that they would free, and change nothing."),
-        ("free_unfinished" = Option<u32>, Query, description = "Let the update free up to this many held keys. Default: 0.")
+        ("free_unfinished" = Option<u32>, Query, description = "Let the update free up to this many held keys. Default: 0."),
+        ("stop_enforcing" = Option<bool>, Query, description = "Let a topic with `on_failure: hold` change to `mode: observe`.")
     ),
     request_body = PutTopicRequest,
     responses(
         (status = 200, body = PutTopicResponse, description = "Applied in all home regions, and on every instance that is connected to them."),
         (status = 202, body = PutTopicResponse, description = "Some home regions or instances lack the change. They will apply it by themselves."),
         (status = 409, description = "`hold-omitted`: the update omits `on_failure: hold`. `unfinished-claims`: it would free held keys. \
-            `region-fixed`: it changes the region."),
+            `hold-enforced`: it needs `stop_enforcing`. `region-fixed`: it changes the region."),
         (status = 503, description = "The home regions that the change needs are unreachable.")
     ))]
 pub async fn put(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
@@ -47,12 +50,23 @@ pub async fn put(request: HttpRequest, path: Path<String>, payload: Payload, ser
     caller.needs_topic(&topic)?;
     let spec = spec(&service, &input)?;
     let if_match = if_match(&request)?;
-    let params = Params::read(&request, &["dry_run", "free_unfinished"])?;
-    let dry_run = params.get("dry_run").map_or(Ok(false), str::parse).map_err(|_| parameter("dry_run", "must be true or false"))?;
+    let params = Params::read(&request, &["dry_run", "free_unfinished", "stop_enforcing"])?;
+    let flag = |name| params.get(name).map_or(Ok(false), str::parse).map_err(|_| parameter(name, "must be true or false"));
+    let (dry_run, stop_enforcing) = (flag("dry_run")?, flag("stop_enforcing")?);
     let free_unfinished = params.get("free_unfinished").map_or(Ok(0), str::parse::<u32>);
     let free_unfinished = free_unfinished.map_err(|_| parameter("free_unfinished", "must be a number of keys"))?.into();
     let (pin_if_new, actor) = (service.pin_new_topics.clone(), caller.name().to_owned());
-    let put = PutTopic { topic, spec, if_match, pin_if_new, omits_on_failure: input.on_failure.is_none(), free_unfinished, dry_run, actor };
+    let put = PutTopic {
+        topic,
+        spec,
+        if_match,
+        pin_if_new,
+        omits_on_failure: input.on_failure.is_none(),
+        free_unfinished,
+        stop_enforcing,
+        dry_run,
+        actor,
+    };
     let outcome = service.store.topics().put(put, deadline).await.map_err(|e| topics_problem(&e))?;
     Ok(put_response(outcome))
 }
@@ -174,7 +188,7 @@ pub async fn list(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
 
 /// Delete a topic
 ///
-/// Fails with `topic-in-use` until all records of the topic have expired. Held keys never expire, so resolve them first.
+/// Fails with `topic-in-use` until all records of the topic have expired, or `forget-all` has removed them. Held keys never expire, so resolve them first.
 #[utoipa::path(delete, path = "/v1/topics/{topic}", tag = "topics",
     params(
         ("topic" = String, Path, description = "Topic name."),
@@ -231,8 +245,11 @@ pub(super) fn topics_problem(error: &TopicsError) -> Problem {
         TopicsError::VersionDiffers { current } => {
             Problem::new(Code::VersionDiffers, error.to_string()).with("version", current.version).with("etag", etag(*current).1)
         }
-        TopicsError::InUse { homes } => {
-            Problem::new(Code::TopicInUse, "the topic may still have unexpired records or held keys").with("homes", homes.clone())
+        TopicsError::InUse { homes, until_ms } => in_use(*until_ms).with("homes", homes.clone()),
+        TopicsError::HoldEnforced => {
+            let detail = "the topic has on_failure \"hold\", and in observe mode its completed and running work would run again; to confirm \
+                          that, set stop_enforcing. Nothing was changed";
+            Problem::new(Code::HoldEnforced, detail).with("pointer", "/mode")
         }
         TopicsError::HoldOmitted => {
             let detail = "the topic has on_failure \"hold\", which the update omits; set it to \"hold\" to keep the policy, or to \"retry\" to \
@@ -250,6 +267,15 @@ pub(super) fn topics_problem(error: &TopicsError) -> Problem {
                 format!("the request needs the home {}, which did not respond; nothing was changed", homes.join(" and the home "));
             problem.with("homes", homes.clone())
         }
+        TopicsError::HomesUnconfigured(homes) => {
+            let mut problem = Problem::from_rejection(Rejection::not_applied(RejectionKind::HomeUnavailable));
+            problem.detail = format!(
+                "the request needs the home {}, which this instance's configuration lacks; add it to [[homes]] and restart the instance, or \
+                 use another instance. Nothing was changed",
+                homes.join(" and the home ")
+            );
+            problem.with("homes", homes.clone())
+        }
         TopicsError::RegionFixed { setting } => {
             Problem::new(Code::RegionFixed, error.to_string() + "; delete and recreate the topic, or use a new topic")
                 .with("pointer", format!("/{setting}"))
@@ -259,6 +285,15 @@ pub(super) fn topics_problem(error: &TopicsError) -> Problem {
         TopicsError::TooManyGroups => Problem::field("/group", error.to_string() + "; forget the whole topic instead"),
         TopicsError::Rejected(rejection) => Problem::from_rejection(*rejection),
     }
+}
+
+/// `until_ms` is when the topic's last record expires, unless only held keys remain.
+fn in_use(until_ms: Option<i64>) -> Problem {
+    let Some(until_ms) = until_ms else { return Problem::new(Code::TopicInUse, "the topic has held keys; resolve them first") };
+    let until = time_text(until_ms);
+    let keys = until.as_ref().map_or_else(|| "keys that never expire".to_owned(), |until| format!("unexpired keys until {until}"));
+    let detail = format!("the topic may have {keys}; to delete it now, remove them with /records/forget-all first");
+    Problem::new(Code::TopicInUse, detail).with("used_until", until)
 }
 
 fn would_free(unfinished: Unfinished) -> Problem {

@@ -47,8 +47,8 @@ impl ActionKind {
     pub fn description(self) -> &'static str {
         match self {
             Self::ForceRelease => {
-                "The owner loses the claim, and the next request gets the verdict first. \
-                 Make sure that the owner has stopped, or the work may run twice."
+                "The owner loses the claim. The next request gets the verdict first, but on a topic that holds failed work the key is in \
+                 doubt instead. Make sure that the owner has stopped, or the work may run twice."
             }
             Self::Resolve => "Record the outcome of the work manually.",
             Self::Forget => "The key is removed in every region. The next request gets the verdict first, so the work runs again.",

@@ -1,9 +1,12 @@
 //! Operator actions on a key. A confirmation page explains the action, which then runs through the same functions as in the REST API.
 
+use std::collections::BTreeMap;
+
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_runtime::config::Role;
 use maud::{Markup, html};
+use serde::de::IgnoredAny;
 
 use super::action_kind::{ActionKind, OUTCOMES, outcome_of};
 use super::form::Form;
@@ -16,9 +19,10 @@ use super::sanitize::sanitize;
 use super::session::authenticate;
 use super::visitor::Visitor;
 use crate::api::{TopicCall, force_release_key, forget_key, resolve_key};
+use crate::http::body::Object;
 use crate::http::problem::{Code, Problem};
 use crate::service::Service;
-use crate::wire::{ForceReleaseRequest, ForgetRequest, ResolveRequest};
+use crate::wire::{ForceReleaseRequest, ForgetRequest, ResolveRequest, ResultRequest};
 
 /// Shows the confirmation page.
 pub async fn confirm(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, PageError> {
@@ -40,7 +44,7 @@ fn confirmation_form(visitor: &Visitor, kind: ActionKind, form: &Form, problem: 
             h1 { (kind.title()) " " bdi { (sanitize(fields.key)) } "?" }
             p { (kind.description()) }
             @if kind == ActionKind::Resolve && is_running(form) {
-                p.notice.bad { "The lease is still active, so the work may be running. Its owner will lose the claim." }
+                p.notice.bad { "The lease is still active, so the work or its verification may be running. That worker will lose the claim." }
             }
             form.stack method="post" action="/console/key/do" {
                 (hidden_inputs(visitor, fields))
@@ -53,6 +57,8 @@ fn confirmation_form(visitor: &Visitor, kind: ActionKind, form: &Form, problem: 
                             label.choice { input type="radio" name="as" value=(form_value) checked[form.get("as") == form_value] required; span { (description) } }
                         }
                     }
+                    label for="result" { "Result for duplicates, as JSON (optional)" }
+                    input #result name="result" value=(form.get("result")) maxlength="2048" autocomplete="off" spellcheck="false";
                 }
                 label for="reason" { "Reason (saved in the audit log)" }
                 input #reason name="reason" value=(form.get("reason")) required maxlength="1024" autocomplete="off" autofocus;
@@ -111,15 +117,12 @@ async fn apply(service: &Service, visitor: &Visitor, kind: ActionKind, fields: &
             let call =
                 TopicCall::new(service, caller, Role::Operate, fields.topic, ForceReleaseRequest { key, group, reason, fence }).await?;
             let released = force_release_key(service, &call).await?;
-            Ok(format!(
-                "Released attempt {}. The next request gets the verdict first.{}",
-                released.attempt,
-                open_claim_warning(&released.incomplete)
-            ))
+            let effect = if released.state == "in_doubt" { "The key is now in doubt." } else { "The next request gets the verdict first." };
+            Ok(format!("Released attempt {}. {effect}{}", released.attempt, open_claim_warning(&released.incomplete)))
         }
         ActionKind::Resolve => {
             let (r#as, description) = outcome_of(form)?;
-            let body = ResolveRequest { key, group, r#as, result: None, reason, fence, force: is_running(form) };
+            let body = ResolveRequest { key, group, r#as, result: result_of(form)?, reason, fence, force: is_running(form) };
             let call = TopicCall::new(service, caller, Role::Operate, fields.topic, body).await?;
             let resolved = resolve_key(service, &call).await?;
             Ok(format!("Resolved. {description}{}", open_claim_warning(&resolved.incomplete)))
@@ -145,6 +148,17 @@ async fn apply(service: &Service, visitor: &Visitor, kind: ActionKind, fields: &
             })
         }
     }
+}
+
+/// Returns the result that the operator has entered, if any.
+fn result_of(form: &Form) -> Result<Option<Object<ResultRequest>>, Problem> {
+    let json = form.get("result").trim();
+    if json.is_empty() {
+        return Ok(None);
+    }
+    serde_json::from_str::<IgnoredAny>(json).map_err(|error| Problem::field("/result", format_args!("is not valid JSON: {error}")))?;
+    let (media_type, body) = (Some("application/json".to_owned()), Some(json.to_owned()));
+    Ok(Some(Object(ResultRequest { media_type, body, status: None, headers: BTreeMap::new(), body_base64: None })))
 }
 
 /// Warns that `homes`, which did not respond, may have granted a claim as a fallback for the key's own home.

@@ -183,11 +183,11 @@ fn resolve_form(visitor: &Visitor, params: &Params, sent: Option<&Form>) -> Mark
 }
 
 fn is_held(claim: &OpenClaimDetails) -> bool {
-    matches!(claim.state, "in_doubt" | "exhausted")
+    matches!(claim.state, "in_doubt" | "exhausted") && claim.verification.is_none()
 }
 
 fn row(visitor: &Visitor, claim: &OpenClaimDetails, selected: &HashSet<&str>) -> Markup {
-    let mark = if matches!(claim.state, "in_progress" | "released") { "busy" } else { "bad" };
+    let mark = if matches!(claim.state, "in_progress" | "released") || claim.verification.is_some() { "busy" } else { "bad" };
     html! {
         tr {
             td.pick {
@@ -214,6 +214,11 @@ fn row(visitor: &Visitor, claim: &OpenClaimDetails, selected: &HashSet<&str>) ->
                     (duration_text(claim.age_ms)) " old"
                     @if claim.attempt > 1 { ", attempt " (claim.attempt) }
                     @if let Some(left) = claim.lease_ms_left.filter(|left| *left > 0) { ", lease expires in " (duration_text(left)) }
+                }
+                @if let Some(verification) = &claim.verification {
+                    small {
+                        bdi { (sanitize(verification.name())) } " is verifying it, lease expires in " (duration_text(verification.lease_ms_left))
+                    }
                 }
             }
             td.error {

@@ -28,6 +28,7 @@ pub fn status_of(lookup: &HomeLookup, policy: &TopicPolicy) -> Status {
     let state = state_now(record, policy.rules(), lookup.home_ms);
     let (label, mark) = match record.state {
         _ if is_expired(record, lookup.home_ms) => ("Expired", "none"),
+        _ if lookup.verification.is_some() => ("In doubt, being verified", "busy"),
         _ if state == "in_doubt" => ("In doubt", "bad"),
         _ if state == "exhausted" => ("Exhausted", "bad"),
         State::InProgress if !lapsed => ("In progress", "busy"),
@@ -112,7 +113,10 @@ pub fn describe(lookup: &HomeLookup, policy: &TopicPolicy, group: &str, key: &st
             p.wraps.note tabindex="0" { @if record.is_held_failure() { "Error: “" } @else { "Note: “" } bdi { (sanitize(note)) } "”" }
         }
         p {
-            @if state_now(record, policy.rules(), now) == "in_doubt" {
+            @if let Some(verification) = &lookup.verification {
+                bdi { (sanitize(verification.owner.as_deref().unwrap_or(&verification.caller))) } " is verifying whether the work happened. "
+                "Its lease expires in " b { (duration_text((verification.ends_ms - now).max(0))) } "."
+            } @else if state_now(record, policy.rules(), now) == "in_doubt" {
                 "It is held until a consumer verifies it, or an operator resolves it."
             } @else {
                 @if is_expired(record, now) { "The record expired: " } @else { "Retained until: " }

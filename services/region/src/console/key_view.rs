@@ -218,7 +218,8 @@ fn actions(view: &KeyView<'_>) -> Markup {
     };
     let state = state_now(record, view.policy.rules(), now);
     // While a claim is in progress, `ends_ms` is the end of its lease.
-    let is_running = record.state == State::InProgress && now < record.ends_ms;
+    let is_verifying = view.lookup.home.as_ref().is_ok_and(|home| home.verification.is_some());
+    let is_running = is_verifying || record.state == State::InProgress && now < record.ends_ms;
     let kinds: &[ActionKind] = match record.state {
         _ if matches!(state, "in_doubt" | "exhausted") => &[ActionKind::Resolve],
         _ if is_running => &[ActionKind::Resolve, ActionKind::ForceRelease],

@@ -87,6 +87,7 @@ pub fn reload_url(link: &str) -> Markup {
 /// Renders a full page, with the tabs that the visitor may open.
 pub fn page(service: &Service, visitor: &Visitor, tab: Tab, content: &Markup) -> Markup {
     let tabs = Tab::ALL.into_iter().filter(|tab| visitor.caller.may(tab.role()));
+    let unconfigured = service.store.homes().unconfigured();
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -109,7 +110,15 @@ pub fn page(service: &Service, visitor: &Visitor, tab: Tab, content: &Markup) ->
                         }
                     }
                 }
-                main #main.wide[tab == Tab::Overview] tabindex="-1" { (content) }
+                main #main.wide[tab == Tab::Overview] tabindex="-1" {
+                    @if !unconfigured.is_empty() {
+                        p.notice.bad role="alert" {
+                            "All lists and totals are incomplete, because this instance's configuration lacks the home "
+                            (unconfigured.join(" and the home ")) ". Add it, and restart the instance."
+                        }
+                    }
+                    (content)
+                }
             }
         }
     }

@@ -134,6 +134,7 @@ fn why_unfinished(result: Result<ResolveResult, Problem>) -> Option<String> {
         Ok(ResolveResult { status: "changed", .. }) => {
             Some("Its claim has changed since you loaded the page, so it may have run again.".into())
         }
+        Ok(ResolveResult { status: "verifying", .. }) => Some("A consumer is verifying it. Wait for the result.".into()),
         Ok(ResolveResult { state, .. }) => Some(format!("Only held keys are resolved, and its state is now “{}”.", state_label(&state))),
         Err(problem) if problem.code == Code::ClaimOutcomeUnknown => {
             Some("The database did not confirm the change. If the key is still listed, resolve it again.".into())

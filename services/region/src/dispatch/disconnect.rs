@@ -8,13 +8,16 @@
 //! connection and receive the same grant, which must then hold for its whole lease.
 
 use std::sync::Arc;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use dedup_core::{ClaimToken, Group, HomeId, ReleaseKind, Topic, TopicPolicy, Verdict};
-use dedup_store::{Decision, FinishOp, Rejection, Request, RequestIdentity, Store, watched};
+use dedup_store::{Decision, FinishOp, LogLimit, Rejection, Request, RequestIdentity, Store, watched};
 use opentelemetry::trace::FutureExt as _;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
+
+static FAILURE_LOG: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
 /// The timeout for releasing an undelivered grant.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -88,7 +91,9 @@ impl Drop for ReleaseGuard {
         watched::spawn_call("waiting-release", async move {
             let release = FinishOp::Release { kind: ReleaseKind::NotStarted, note: None };
             if let Some(Err(rejection)) = store.claims().finish(vec![(token, release)], Instant::now() + RELEASE_TIMEOUT).await.pop() {
-                tracing::warn!(rejection = ?rejection.kind, "failed to release a disconnected caller's claim; its lease will expire");
+                if let Some(suppressed) = FAILURE_LOG.admit() {
+                    tracing::warn!(suppressed, rejection = ?rejection.kind, "failed to release a disconnected caller's claim; its lease will expire");
+                }
             }
         });
     }

@@ -15,10 +15,12 @@ use serde_json::value::RawValue;
 
 use crate::http::body_memory::{self, SMALL_BODY_BYTES};
 use crate::http::counted::CountedArray;
-use crate::http::problem::{Code, Problem};
+use crate::http::problem::{Code, Problem, excerpt};
 
 /// The error messages of `serde_json` for an unpaired UTF-16 surrogate.
 const UNPAIRED_SURROGATE_ERRORS: [&str; 2] = ["lone leading surrogate in hex escape", "unexpected end of hex escape"];
+/// The limit on the characters of a field's name in an error.
+const NAME_CHARS_MAX: usize = 100;
 /// The time within which the whole body must arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -190,7 +192,8 @@ fn explain<'a, T: Deserialize<'a>>(text: &'a [u8], first: &serde_json::Error) ->
     }
     let name = pointer.trim_start_matches('/');
     let detail = if message.contains(&format!("`{name}`")) { message } else { format!("{name}: {message}") };
-    Problem::new(Code::InvalidField, detail).with("pointer", pointer)
+    let short_name = excerpt(name, NAME_CHARS_MAX);
+    Problem::new(Code::InvalidField, detail.replacen(name, &short_name, 1)).with("pointer", format!("/{short_name}"))
 }
 
 /// Replaces Rust type names in a parser error with plain descriptions.

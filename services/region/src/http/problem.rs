@@ -1,6 +1,8 @@
 //! Error responses (RFC 9457) for invalid requests, and for those that got no verdict. Only this module maps errors to HTTP statuses.
 //! `problem_pages.rs` explains each code at more length.
 
+use std::borrow::Cow;
+
 use actix_web::http::StatusCode;
 use actix_web::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use actix_web::{HttpResponse, HttpResponseBuilder, ResponseError};
@@ -65,6 +67,10 @@ codes! {
     HoldOmitted = "hold-omitted", 409, "Update would remove the hold policy";
     /// An operator's action names a fence (the fencing token of one grant) that the key no longer has.
     FenceDiffers = "fence-differs", 409, "Key has changed";
+    /// An operator's action on a held or running key names no fence.
+    FenceRequired = "fence-required", 409, "Action needs the attempt's fence";
+    /// An update would put a topic with `on_failure: hold` into observe mode.
+    HoldEnforced = "hold-enforced", 409, "Update would stop enforcing the hold policy";
     /// An operator's action would let work run again that is in progress, in doubt or exhausted (out of attempts).
     UnfinishedClaims = "unfinished-claims", 409, "Action would free unfinished claims";
     /// Existing entities or events prevent the update or deletion of a state machine.
@@ -109,6 +115,18 @@ codes! {
     ClaimOutcomeUnknown = "claim-outcome-unknown", 503, "Request outcome unknown";
 }
 
+/// The limit on the characters of a problem's texts, which may quote the request.
+const TEXT_CHARS_MAX: usize = 1000;
+
+/// Replaces the middle of a text that has more than `chars_max` characters with an ellipsis.
+pub fn excerpt(text: &str, chars_max: usize) -> Cow<'_, str> {
+    let offsets = || text.char_indices().map(|(offset, _)| offset);
+    match (offsets().nth(chars_max / 2), offsets().nth_back(chars_max / 2)) {
+        (Some(head_end), Some(tail_start)) if head_end < tail_start => format!("{}…{}", &text[..head_end], &text[tail_start..]).into(),
+        _ => text.into(),
+    }
+}
+
 /// An error response, with details that help the caller fix the error.
 #[derive(Debug, Clone)]
 pub struct Problem {
@@ -123,7 +141,7 @@ pub struct Problem {
 impl Problem {
     /// Creates a problem without additional fields.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
-        Self { code, detail: detail.into(), extensions: Map::new() }
+        Self { code, detail: excerpt(&detail.into(), TEXT_CHARS_MAX).into_owned(), extensions: Map::new() }
     }
 
     /// Returns the problem for an invalid field. `pointer` is a JSON pointer into the body, or into the item of a batch.
@@ -162,7 +180,11 @@ impl Problem {
 
     /// Adds a field to the JSON object.
     pub fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
-        self.extensions.insert(name.to_owned(), value.into());
+        let value = match value.into() {
+            Value::String(text) => excerpt(&text, TEXT_CHARS_MAX).into(),
+            other => other,
+        };
+        self.extensions.insert(name.to_owned(), value);
         self
     }
 

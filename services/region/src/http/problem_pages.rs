@@ -59,8 +59,8 @@ pub fn advice(code: Code) -> &'static str {
              `job_id`."
         }
         Code::TopicInUse => {
-            "Resolve any held keys, and wait until all records of the topic have expired. `homes` lists the regions that may still have \
-             some. The last expiry is tracked only roughly, so the error can outlast it by an eighth of the window, and at most an hour."
+            "Resolve any held keys. Then forget all keys of the topic, or wait until `used_until`, by which they have expired. `homes` lists \
+             the regions that may still have some."
         }
         Code::HoldOmitted => {
             "An update resets the fields that it omits, and without its hold policy the topic would run failed work again. Send \
@@ -70,10 +70,18 @@ pub fn advice(code: Code) -> &'static str {
             "The key no longer has the `fence` that the request names, so it has been claimed again, ended or forgotten since you saw it. \
              Look it up again. Nothing was changed."
         }
+        Code::FenceRequired => {
+            "The key is held or running, so the action must name the attempt that you have checked. Otherwise a late or repeated request \
+             could free a later attempt. Look the key up, check its work, and send its `fence`. Nothing was changed."
+        }
+        Code::HoldEnforced => {
+            "In observe mode every request gets `first`, so the topic's completed and running work would run again. To confirm that, add \
+             `stop_enforcing=true` to the query. Nothing was changed."
+        }
         Code::UnfinishedClaims => {
-            "The action would let work run again that is in progress, in doubt or exhausted. For one key, `state` gives its state; for a \
-             topic, `unfinished` has the number in each state. Let the work finish or resolve it, or confirm with `force` or \
-             `free_unfinished`. Nothing was changed."
+            "The action would let work run again that is in progress, in doubt or exhausted. For one key, `state` gives its state, and \
+             `verifying` is set if a consumer is verifying it. For a topic, `unfinished` has the number in each state. Let the work \
+             finish or resolve it, or confirm with `force` or `free_unfinished`. Nothing was changed."
         }
         Code::GroupNotFound => {
             "The service has not seen this consumer group use the topic. `groups` lists those that it has seen. After an import, a group \

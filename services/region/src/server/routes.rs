@@ -35,6 +35,7 @@ pub fn routes(c: &mut ServiceConfig) {
     at("/v1/topics/{topic}/records/forget", "POST", web::post().to(api::forget));
     at("/v1/topics/{topic}/records/forget-all", "POST", web::post().to(api::forget_all));
     at("/v1/topics/{topic}/forget-jobs", "POST", web::post().to(api::start_job));
+    at("/v1/topics/{topic}/filter-runs", "POST", web::post().to(api::report_run));
     at("/v1/jobs/{job}", "GET", web::get().to(api::job));
     at("/v1/topics/{topic}/records/force-release", "POST", web::post().to(api::force_release));
     at("/v1/topics/{topic}/records/resolve", "POST", web::post().to(api::resolve));

@@ -7,8 +7,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use dedup_core::{HomeId, HomeTable, Topic};
 use dedup_store::{AGE_BOUNDS_SECONDS, Counts, NewCounts, Statistic};
 
-/// The limit on the groups of one topic that are counted by name. The SQL function `dedup.reported_counts` has the same limit.
-pub const GROUPS_MAX: usize = 100;
+/// The limit on the groups of one topic between two calls of [`StatsCounters::take`]. The home keeps the names of the busiest 100.
+const GROUPS_MAX: usize = 1_000;
 /// The limit on pairs of topic and home between two calls of [`StatsCounters::take`]. Further topics are summed under `shared_topic`.
 const TOPIC_SERIES_MAX: usize = 10_000;
 /// The limit on the groups of all topics between two such calls. Further groups are summed under [`OTHER_GROUPS`].

@@ -37,6 +37,7 @@ pub struct Region<'a, const N: usize> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnknownReason<'a> {
     HomeUnreadable(&'a str),
+    HomeUnconfigured(&'a str),
     NoInstanceReports,
     AwaitsFirstReport,
 }
@@ -45,6 +46,7 @@ impl fmt::Display for UnknownReason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::HomeUnreadable(home) => write!(f, "no response from home {home}"),
+            Self::HomeUnconfigured(home) => write!(f, "this instance's configuration lacks home {home}"),
             Self::NoInstanceReports => f.write_str("no instance is reporting"),
             Self::AwaitsFirstReport => f.write_str("waiting for its instances to start"),
         }
@@ -89,6 +91,11 @@ impl<'a, const N: usize> Region<'a, N> {
             is_restarting: false,
             last_gap_ms_ago: None,
         }
+    }
+
+    /// Stands for a home that this instance's configuration lacks, so that its region is unknown too.
+    pub fn unconfigured(home: &'a str) -> Self {
+        Self { unknown: Some(UnknownReason::HomeUnconfigured(home)), ..Self::new(home) }
     }
 
     fn add(&mut self, stats: &'a HomeStats, scope: Option<&[String]>) {

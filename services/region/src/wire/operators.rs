@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dedup_store::{AuditEntry, OpenClaim};
+use dedup_store::{ActiveVerification, AuditEntry, OpenClaim};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -53,6 +53,35 @@ pub struct OpenClaimDetails {
     pub expires_at: Option<String>,
     /// Id of the record, as in the audit log. A batch of keys to resolve accepts it instead of the key.
     pub record: String,
+    /// Present while a consumer is verifying a key in doubt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verification: Option<VerificationDetails>,
+}
+
+/// A consumer's lease to find out whether the work of a key in doubt happened.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct VerificationDetails {
+    /// The `owner` of the verifying claim.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// Name of the caller that sent it.
+    pub caller: String,
+    /// When the lease expires, by the home region's clock.
+    pub lease_expires_at: Option<String>,
+    /// Time left on the lease, in milliseconds.
+    pub lease_ms_left: i64,
+}
+
+impl VerificationDetails {
+    /// `now_ms` is the home's time.
+    pub fn new(ActiveVerification { owner, caller, ends_ms }: ActiveVerification, now_ms: i64) -> Self {
+        Self { owner, caller, lease_expires_at: time_text(ends_ms), lease_ms_left: (ends_ms - now_ms).max(0) }
+    }
+
+    /// Returns the verifier's name.
+    pub fn name(&self) -> &str {
+        self.owner.as_deref().unwrap_or(&self.caller)
+    }
 }
 
 impl OpenClaimDetails {
@@ -76,6 +105,7 @@ impl OpenClaimDetails {
             released_at: if released { time_text(claim.ends_ms) } else { None },
             expires_at: time_text(claim.expires_ms),
             record: claim.digest.to_string(),
+            verification: claim.verification.map(|verification| VerificationDetails::new(verification, claim.at_ms)),
         }
     }
 }
@@ -111,7 +141,7 @@ pub struct ForceReleaseRequest {
 /// A claim that was force-released.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ForceReleaseResponse {
-    /// Always `released`. The next claim gets `first`, with the next attempt number.
+    /// `released`: the next claim gets `first`, with the next attempt number. Under `on_failure: hold`, it is `in_doubt` instead.
     pub state: &'static str,
     /// The full key, including any region prefix.
     pub key: String,
@@ -167,9 +197,10 @@ pub struct ResolveRequest {
     /// Reason to record in the audit log, 1–1,024 bytes.
     #[schema(min_length = 1)]
     pub reason: String,
-    /// The `fence` from a lookup or `GET /v1/claims`. With it, a repeated or late request changes nothing.
+    /// The `fence` from a lookup or `GET /v1/claims`. With it, a repeated or late request changes nothing. `retry` and `failed` need it
+    /// if the key is in doubt, exhausted or in progress.
     pub fence: Option<String>,
-    /// Resolve the key even if its lease is active. Default: false.
+    /// Resolve the key even if the lease of its owner or verifier is active. Default: false.
     #[serde(default)]
     pub force: bool,
 }

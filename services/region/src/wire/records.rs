@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::ResultResponse;
+use super::{ResultResponse, VerificationDetails};
 use crate::http::counted::CountedArray;
 
 /// The key to look up.
@@ -31,7 +31,7 @@ pub struct ForgetRequest {
     pub reason: String,
     /// The `fence` from a lookup or `GET /v1/claims`. With it, a repeated or late request changes nothing.
     pub fence: Option<String>,
-    /// Forget the key even if it is in progress, in doubt or exhausted. Default: false.
+    /// Forget the key even if it is in progress, in doubt or exhausted, which also needs `fence`. Default: false.
     #[serde(default)]
     pub force: bool,
     /// Report what would happen, and change nothing. Default: false.
@@ -124,6 +124,9 @@ pub struct RecordDetails {
     /// Note stored with the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+    /// Present while a consumer is verifying a key in doubt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verification: Option<VerificationDetails>,
     /// The stored result that duplicates receive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<ResultResponse>,

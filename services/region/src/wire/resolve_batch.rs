@@ -40,7 +40,7 @@ pub struct ResolveItem {
     pub group: Option<String>,
     /// The `record` from `GET /v1/claims`, which also identifies a key whose text is not stored.
     pub record: Option<String>,
-    /// The `fence` from `GET /v1/claims`. If the key has another fence by now, it is not resolved.
+    /// The `fence` from `GET /v1/claims`. If the key has another fence by now, it is not resolved. `retry` and `failed` need it.
     pub fence: Option<String>,
 }
 
@@ -48,7 +48,7 @@ pub struct ResolveItem {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ResolveResult {
     /// `resolved`, `would_resolve` (in a dry run), `already_resolved` (an earlier request has resolved this `fence` in the same way),
-    /// `not_held`, or `changed` (the key is held with another `fence`).
+    /// `not_held`, `verifying` (a consumer is verifying the key), or `changed` (the key is held with another `fence`).
     #[schema(example = "resolved")]
     pub status: &'static str,
     /// State of the key before this request: `in_doubt`, `exhausted`, `in_progress`, `lapsed`, `released`, `done`, `expired` or `absent`.

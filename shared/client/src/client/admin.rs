@@ -59,7 +59,11 @@ impl Client {
     /// As for [`Self::put_topic`] and [`Self::put_topic_if_match`].
     pub async fn put_topic_with(&self, topic: &str, policy: &TopicPolicy, options: &PutOptions) -> Result<PutTopic> {
         let free_unfinished = (options.free_unfinished > 0).then(|| options.free_unfinished.to_string());
-        let query = [("dry_run", options.dry_run.then_some("true")), ("free_unfinished", free_unfinished.as_deref())];
+        let query = [
+            ("dry_run", options.dry_run.then_some("true")),
+            ("free_unfinished", free_unfinished.as_deref()),
+            ("stop_enforcing", options.stop_enforcing.then_some("true")),
+        ];
         let mut call = self.put(&["v1", "topics", topic], policy)?.query(&query);
         call.if_match.clone_from(&options.if_match);
         self.fetch_json(call).await

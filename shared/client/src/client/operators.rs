@@ -7,7 +7,7 @@ use super::Client;
 use super::send::Retry;
 use crate::{
     Audit, AuditFilter, ClaimFilter, FindKey, ForceReleased, ForgetAll, ForgetJob, ForgottenAll, FoundKey, Job, JobStarted, OpenClaims,
-    RecordRef, Resolve, ResolveBatch, Resolved, ResolvedBatch, Result,
+    RecordRef, Resolve, ResolveBatch, Resolved, ResolvedBatch, Result, RunReport, Runs,
 };
 
 impl Client {
@@ -28,7 +28,7 @@ impl Client {
         self.fetch_json(self.call(Method::GET, &["v1", "claims"], Retry::Always)?.query(&query)).await
     }
 
-    /// Releases an open claim regardless of its owner. [`RecordRef::reason`] is required.
+    /// Releases an open claim regardless of its owner. Under `on_failure: hold`, the key is then in doubt. [`RecordRef::reason`] is required.
     ///
     /// # Errors
     /// Code `record-not-found` if the key has no open claim; see [`Error`](crate::Error).
@@ -85,6 +85,14 @@ impl Client {
     /// Code `job-not-found`; see [`Error`](crate::Error).
     pub async fn job(&self, id: &str) -> Result<Job> {
         self.fetch_json(self.call(Method::GET, &["v1", "jobs", id], Retry::Always)?).await
+    }
+
+    /// Reports the state of a run of `dedup filter`, and returns the unfinished runs of its topic and group.
+    ///
+    /// # Errors
+    /// See [`Error`](crate::Error).
+    pub async fn report_run(&self, topic: &str, report: &RunReport) -> Result<Runs> {
+        self.fetch_json(self.post(&["v1", "topics", topic, "filter-runs"], report, Retry::Always)?).await
     }
 
     /// Returns a page of the audit log, newest first. `cursor` is the [`Audit::next_cursor`] of the previous page.

@@ -89,6 +89,8 @@ pub struct PutOptions {
     pub if_match: Option<String>,
     /// How many held keys (in doubt, or out of attempts) the change may allow to run again.
     pub free_unfinished: u32,
+    /// Confirms that a topic with `on_failure: hold` may change to observe mode, in which all of its work can run again.
+    pub stop_enforcing: bool,
     /// Reports the changes without applying them.
     pub dry_run: bool,
 }

@@ -120,10 +120,11 @@ pub struct Resolve {
     pub result: Option<StoredResult>,
     /// The reason, for the audit log.
     pub reason: String,
-    /// The fence that the record must still have. With it, a repeated or late action changes nothing.
+    /// The fence that the record must still have. With it, a repeated or late action changes nothing. `retry` and `failed` need it if
+    /// the key is held or running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<String>,
-    /// Resolves the key even if its lease is active.
+    /// Resolves the key even if the lease of its owner or verifier is active.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
 }

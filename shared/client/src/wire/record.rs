@@ -19,7 +19,7 @@ pub struct RecordRef {
     /// The fencing token that the record must still have. With it, a repeated or late action changes nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<String>,
-    /// Lets a forget remove a key that is in progress, in doubt or exhausted.
+    /// Lets a forget with a `fence` remove a key that is in progress, in doubt or exhausted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
     /// Makes a forget report what it would do, and change nothing.

@@ -24,6 +24,7 @@ CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
     ('conflicts',       'home rows',  '{id}',               NULL),
     ('jobs',            'home rows',  '{job_id}',           NULL),
     ('audit',           'home rows',  '{id}',               NULL),
+    ('filter_runs',     'home rows',  '{topic,grp,run}',    NULL),
     ('ended_sessions',  'home rows',  '{session}',          NULL),
     ('forget_log',      'home rows',  '{pos}',              'before the records, whose import appends to it'),
     ('claims',          'own format', NULL, 'a line per record'),

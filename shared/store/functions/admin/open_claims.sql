@@ -55,16 +55,18 @@ CREATE OR REPLACE FUNCTION dedup.listed_state(p_claim dedup.unfinished_claims, p
                         AND p_claim.fence < f.fence) $$;
 
 -- Returns the claim's listed_state if it passes a list's filters, and otherwise no row. Its note
--- and owner must contain p_note and p_owner, ignoring case, and its group must be p_group, unless
--- those are null.
+-- must match the regular expression p_note, its owner or active verifier must match p_owner, and
+-- its group must be p_group, unless those are null.
 CREATE OR REPLACE FUNCTION dedup.listed_if(p_claim dedup.unfinished_claims, p_now bigint, p_rules int,
     p_hold_from bigint, p_states text[], p_note text, p_owner text, p_group text)
   RETURNS TABLE (state text, is_held boolean) LANGUAGE sql STABLE AS $$
   SELECT listed.* FROM dedup.listed_state(p_claim, p_now, p_rules, p_hold_from) listed
    WHERE CASE WHEN listed.state <> ALL (p_states) OR p_claim.grp <> p_group THEN false
               WHEN p_note IS NULL AND p_owner IS NULL THEN true
-              ELSE (SELECT (p_note IS NULL OR strpos(lower(claim_text.note), lower(p_note)) > 0)
-                       AND (p_owner IS NULL OR strpos(lower(claim_text.owner), lower(p_owner)) > 0)
+              ELSE (SELECT (p_note IS NULL OR claim_text.note ~ p_note)
+                       AND (p_owner IS NULL OR claim_text.owner ~ p_owner
+                            OR dedup.active_verification_v1(p_claim.digest, p_claim.fence)::jsonb
+                                 ->> 'owner' ~ p_owner)
                       FROM dedup.text_of(p_claim.digest, p_claim.fence, p_claim.meta) claim_text) END $$;
 
 -- Keeps those of p_states that the topic's policy allows. `lapsed` means that the lease has expired

@@ -57,6 +57,9 @@ BEGIN
            ) raised(grp)
     ON CONFLICT ON CONSTRAINT floors_pkey DO UPDATE SET
       fence = excluded.fence, conflict_id = excluded.conflict_id;
+  -- No record of the topic is live any more, so the topic can be deleted (topics.sql).
+  DELETE FROM dedup.topic_use used
+   WHERE used.topic_id = v_topic.topic_id AND v_topic.generation < p_generation;
   UPDATE dedup.topics topic_row SET
     generation = greatest(topic_row.generation, p_generation), groups = v_groups, revision = v_revision,
     changed_ms = v_now, closing = NULL, closed_until_ms = 0

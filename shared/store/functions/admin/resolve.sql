@@ -1,9 +1,14 @@
--- Lets operators end claims, through the service. A force-release frees an open claim's key. A
+-- Lets operators end claims, through the service. A force-release ends an open claim's lease. A
 -- resolve marks one or many unfinished claims as succeeded, failed or to be retried.
 --
 -- A record is what the home stores under a key's digest (its hash); see base/record.sql. dedup.fact
 -- is a decoded record, and dedup.found_record adds the row from which it was read. A claim's texts
 -- (group, key, owner and note) are stored separately; see claims/texts.sql.
+
+-- Whether the action must name a fence if the key is held or running. These actions say that the
+-- work did not happen, which an operator can know only of an attempt that they have seen.
+CREATE OR REPLACE FUNCTION dedup.needs_fence(action text) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+  SELECT action IN ('resolve-retry', 'resolve-failed') $$;
 
 -- Ends unfinished records of one topic, and audits each. Their digests are distinct. Each record
 -- gets a new fence, so that its owner's token can neither complete nor release it any more.
@@ -16,23 +21,32 @@ CREATE OR REPLACE FUNCTION dedup.operator_finish_claims(p_topic dedup.topics,
   LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_bitmapscan = off AS $$
 DECLARE
-  v_prefix  bigint := dedup.fence_base();
-  v_found   dedup.found_record;
-  v_old     dedup.fact;
-  v_new     dedup.fact;
-  v_facts   dedup.fact[];
-  v_digests uuid[];
-  v_fences  bigint[];
-  v_stored  dedup.claims[];
+  v_prefix       bigint := dedup.fence_base();
+  v_found        dedup.found_record;
+  v_old          dedup.fact;
+  v_new          dedup.fact;
+  v_verification jsonb;
+  v_facts        dedup.fact[];
+  v_digests      uuid[];
+  v_fences       bigint[];
+  v_stored       dedup.claims[];
 BEGIN
   FOREACH v_found IN ARRAY p_records LOOP
     v_old := dedup.stored_fact(v_found);
+    v_verification := dedup.last_verification(v_old);
+    IF (v_verification -> 'is_open')::boolean THEN
+      PERFORM dedup.audit_verification(v_old, p_topic.name, v_verification, 'failed',
+        CASE WHEN v_old.at_ms < (v_verification -> 'ends')::bigint
+             THEN 'an operator overruled it' ELSE 'its lease expired' END);
+    END IF;
     v_new := v_old;
     v_new.fence := v_prefix | nextval('dedup.fence_counter');
     v_new.ends := v_new.at_ms;
     v_new.expires := dedup.expiry_after_hold(v_old, p_topic);
     v_new.meta := CASE p_action
-      WHEN 'force-release' THEN dedup.released_meta(v_new.meta)
+      WHEN 'force-release' THEN CASE WHEN dedup.has_hold_policy(p_topic.rules)
+                                     THEN dedup.lapsed_meta(v_new.meta)
+                                     ELSE dedup.released_meta(v_new.meta) END
       WHEN 'resolve-retry' THEN dedup.reset_meta()
       ELSE dedup.completed_meta(v_new.meta, p_action = 'resolve-failed', p_has_result) END;
     IF v_new.expires > v_old.expires THEN
@@ -106,8 +120,9 @@ END $$;
 --   ended
 --   replayed  this action has already ended the attempt with p_fence
 --   not-open  the key has another state
---   changed   its fence is not p_fence
---   refused   its dedup.record_state is p_refused, such as in_doubt, and `state` then has that
+--   changed   its fence is not p_fence, or p_fence is null and the action needs one
+--   refused   its dedup.record_state is p_refused, such as in_doubt, and `state` then has that. If
+--             in_progress is refused, so is an active verification, with the state `verifying`
 CREATE OR REPLACE FUNCTION dedup.operator_finish_claim(p_digest uuid, p_fence bigint, p_states text[],
     p_refused text, p_action text, p_has_result boolean, p_actor text, p_topic text, p_group text,
     p_reason text, OUT outcome text, OUT state text, OUT attempt int, OUT fence bigint,
@@ -120,6 +135,7 @@ DECLARE
   v_found   dedup.found_record;
   v_record  dedup.fact;
   v_applied jsonb;
+  v_state   text;
 BEGIN
   -- Fails if the claim is being delivered to the key's own home (fallback/entries.sql).
   PERFORM dedup.lock_entries(p_digest);
@@ -132,6 +148,8 @@ BEGIN
              v_record.fence, v_context.now_ms
         INTO state, attempt, fence, home_ms;
       v_applied := dedup.applied_action(p_topic, p_digest, p_action, p_fence);
+      v_state := dedup.record_state(v_record.meta, v_record.expires, v_record.ends, v_context.now_ms,
+                                    v_topic.rules);
       IF v_applied IS NOT NULL THEN
         SELECT 'replayed', v_applied ->> 'attempt', p_fence, v_applied ->> 'owner'
           INTO outcome, attempt, fence, owner;
@@ -139,9 +157,13 @@ BEGIN
         outcome := 'not-open';
       ELSIF v_record.fence <> p_fence THEN
         outcome := 'changed';
-      ELSIF dedup.record_state(v_record.meta, v_record.expires, v_record.ends, v_context.now_ms,
-                               v_topic.rules) = p_refused THEN
+      ELSIF v_state = p_refused THEN
         SELECT 'refused', p_refused INTO outcome, state;
+      ELSIF p_refused = 'in_progress'
+        AND dedup.active_verification_v1(p_digest, v_record.fence) IS NOT NULL THEN
+        SELECT 'refused', 'verifying' INTO outcome, state;
+      ELSIF p_fence IS NULL AND dedup.needs_fence(p_action) AND dedup.is_blocking(v_state) THEN
+        outcome := 'changed';
       ELSE
         owner := (dedup.read_text(v_record)).owner;
         ended := (dedup.operator_finish_claims(v_topic, ARRAY[v_found], p_action, p_has_result,
@@ -156,7 +178,8 @@ BEGIN
 END $$;
 
 -- Releases an open claim, even if its lease is active, unless it is in doubt and p_keeps_held is
--- set. The outcome is as in operator_finish_claim.
+-- set. Under `on_failure: hold`, the key is then in doubt. The outcome is as in
+-- operator_finish_claim.
 CREATE OR REPLACE FUNCTION dedup.force_release_v1(p_home uuid, p_secret bytea, p_digest uuid,
     p_actor text, p_topic text, p_group text, p_reason text, p_fence bigint,
     p_keeps_held boolean, OUT status text, OUT outcome text, OUT state text,
@@ -174,9 +197,9 @@ BEGIN
            p_topic, p_group, p_reason) finished;
 END $$;
 
--- Resolves an unfinished record, unless its lease is active and p_keeps_running is set. p_as is
--- succeeded, failed or retry, and p_hash to p_body are an optional result. The outcome is as in
--- operator_finish_claim.
+-- Resolves an unfinished record, unless its owner's or verifier's lease is active and
+-- p_keeps_running is set. p_as is succeeded, failed or retry, and p_hash to p_body are an optional
+-- result. The outcome is as in operator_finish_claim.
 CREATE OR REPLACE FUNCTION dedup.resolve_v1(p_home uuid, p_secret bytea, p_digest uuid, p_as text,
     p_hash uuid, p_status int, p_omitted boolean, p_media text, p_headers text, p_body bytea,
     p_actor text, p_topic text, p_group text, p_reason text, p_fence bigint,
@@ -205,7 +228,7 @@ END $$;
 -- Returns the record and texts of each digest, and the status that resolve_held_v1 gives it. `item`
 -- is the digest's position in p_digests.
 CREATE OR REPLACE FUNCTION dedup.find_resolvable(p_topic dedup.topics, p_digests uuid[],
-    p_fences bigint[])
+    p_fences bigint[], p_action text)
   RETURNS TABLE (item int, status text, state text, record dedup.found_record, text dedup.claim_texts)
   LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -236,6 +259,9 @@ BEGIN
            WHEN checked.state NOT IN ('in_doubt', 'exhausted') OR checked.is_foreign IS NULL
              THEN 'not_held'
            WHEN checked.wanted_fence <> (checked.decoded).fence THEN 'changed'
+           WHEN dedup.active_verification_v1((checked.decoded).digest, (checked.decoded).fence)
+                IS NOT NULL THEN 'verifying'
+           WHEN checked.wanted_fence IS NULL AND dedup.needs_fence(p_action) THEN 'changed'
            WHEN EXISTS (SELECT FROM dedup.journal entry
                          WHERE entry.digest = (checked.decoded).digest
                            AND dedup.is_in_delivery(entry)) THEN 'busy'
@@ -247,12 +273,13 @@ END $$;
 -- Resolves those of the digests that are held: in doubt or exhausted (out of attempts). A digest
 -- with a fence in p_fences must still have it. Returns a row for each digest, with its state before
 -- the call and one of these statuses:
---   held      it was resolved, or would have been without p_dry_run
---   replayed  the attempt with that fence has already been resolved in this way
---   not_held  it has another state
---   changed   a later attempt is held
---   busy      another transaction has locked it, or this home granted it as a fallback and is
---             delivering it to the key's own home
+--   held       it was resolved, or would have been without p_dry_run
+--   replayed   the attempt with that fence has already been resolved in this way
+--   not_held   it has another state
+--   changed    a later attempt is held, or the fence is null and the action needs one
+--   verifying  a verifier's lease is active
+--   busy       another transaction has locked it, or this home granted it as a fallback and is
+--              delivering it to the key's own home
 CREATE OR REPLACE FUNCTION dedup.resolve_held_v1(p_home uuid, p_secret bytea, p_topic text,
     p_digests uuid[], p_fences bigint[], p_as text, p_dry_run boolean, p_actor text, p_reason text)
   RETURNS TABLE (item int, status text, state text, grp text, key text)
@@ -281,7 +308,7 @@ BEGIN
                 AND claim.digest = (candidate.record).stored.digest
                 AND claim = (candidate.record).stored
                 FOR UPDATE SKIP LOCKED) END AS is_locked
-      FROM dedup.find_resolvable(v_topic, p_digests, p_fences) candidate
+      FROM dedup.find_resolvable(v_topic, p_digests, p_fences, 'resolve-' || p_as) candidate
   LOOP
     SELECT v_candidate.item,
            CASE WHEN NOT v_candidate.is_locked THEN 'busy' ELSE v_candidate.status END,

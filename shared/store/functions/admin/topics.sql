@@ -223,6 +223,12 @@ BEGIN
                 WHERE t.name = p_name AND dedup.owns_entity(h.prefixes, t.policies, e.name));
 END $$;
 
-GRANT EXECUTE ON FUNCTION dedup.topics_v3(int, bigint),
+-- The time until which the topic may have live records, apart from held ones, or null.
+CREATE OR REPLACE FUNCTION dedup.topic_used_until_v1(p_name text) RETURNS bigint
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT max(u.live_until_ms) FROM dedup.topics t JOIN dedup.topic_use u USING (topic_id)
+   WHERE t.name = p_name AND u.live_until_ms >= dedup.now_ms() $$;
+
+GRANT EXECUTE ON FUNCTION dedup.topics_v3(int, bigint), dedup.topic_used_until_v1(text),
   dedup.close_topic_v1(text, uuid, boolean, int), dedup.open_topic_v1(text, uuid, boolean),
   dedup.await_closed_v1(text, uuid, int), dedup.put_topic_v3 TO dedup_service;

@@ -236,8 +236,17 @@ BEGIN
     v_request := p_requests[v_item];
     v_record := v_found[v_item].fact;
     v_verification := NULL;
-    IF v_record.fence = v_request.fence AND NOT dedup.is_running(v_record.meta) THEN
-      v_verification := dedup.open_verification(v_record);
+    IF NOT dedup.is_running(v_record.meta) THEN
+      v_verification := dedup.last_verification(v_record);
+    END IF;
+    -- A verifier's token has a fence that the record does not have yet (verify.sql).
+    IF dedup.token_fence(v_verification) = v_request.fence THEN
+      v_record := dedup.stored_fact(v_found[v_item]);
+      v_found[v_item].fact := v_record;
+      v_record.fence := v_request.fence;
+    END IF;
+    IF v_record.fence <> v_request.fence OR NOT (v_verification -> 'is_open')::boolean THEN
+      v_verification := NULL;
     END IF;
     -- floor_fence is the home's highest floor, so most tokens need no lookup in dedup.floors. If
     -- the key's record has another fence or is a check's, the response is lease-lost instead.
@@ -263,6 +272,7 @@ BEGIN
       IF v_verification IS NOT NULL THEN
         PERFORM dedup.audit_verification(v_found[v_item].fact, v_request.topic, v_verification,
                                          'happened', NULL);
+        v_found[v_item] := dedup.take_token_fence(v_found[v_item], v_request.fence);
         v_responses[v_item].status := 'happened';
       END IF;
       -- A claim that is held in doubt does not expire, whatever its row says (holds.sql).

@@ -40,9 +40,8 @@ BEGIN
   END LOOP;
 END $$;
 
--- Overwrites each row with the record at the same position in p_facts, except for its segment and
--- first_seen. A row's times are offsets from its segment's base time (origin_ms), and dedup.t_in
--- converts them.
+-- Overwrites each row with the record at the same position in p_facts, except for its segment. A
+-- row's times are offsets from its segment's base time (origin_ms), and dedup.t_in converts them.
 CREATE OR REPLACE FUNCTION dedup.update_rows(p_rows dedup.claims[], p_facts dedup.fact[])
   RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -65,9 +64,10 @@ BEGIN
   LOOP
     -- OFFSET 0 makes the binary search run once per row, instead of once per column.
     UPDATE dedup.claims claim
-       SET (fence, meta, request_hash, fingerprint, expires, ends) = (
+       SET (fence, meta, request_hash, fingerprint, first_seen, expires, ends) = (
              SELECT (changed.record).fence, (changed.record).meta,
                     (changed.record).request_hash, (changed.record).fingerprint,
+                    dedup.t_in(v_origin, (changed.record).first_seen),
                     dedup.t_in(v_origin, (changed.record).expires),
                     dedup.t_in(v_origin, (changed.record).ends)
                FROM (SELECT v_records[width_bucket(claim.digest, v_digests)] AS record

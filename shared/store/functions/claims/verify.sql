@@ -3,12 +3,16 @@
 -- claim has returned in_doubt, and finish.sql extends or ends it. A dedup.fact is a decoded record,
 -- and a dedup.found_record adds its row as it was read.
 --
--- The key stays in doubt meanwhile, and its record keeps its attempt and times, so verdicts, lists
--- and alerts need no special case. The record gets a new fence (fencing token), which invalidates
--- every earlier claim token. The verifier's lease is in the record's text: the row of
--- dedup.claim_texts that has its readable group, key, owner and note. It borrows the column
--- `replaced`, which otherwise holds the previous attempt of a running claim:
---   {"verification": {"fence", "request", "caller", "owner", "is_open", "ends"}}
+-- The key stays in doubt meanwhile, and its record keeps its attempt and times, so verdicts and
+-- alerts need no special case. A verification takes two fences (fencing tokens). The record gets
+-- the first, which invalidates every earlier claim token. The verifier's token has the second, and
+-- the record takes that one only with the verifier's result. An operator who saw the record during
+-- the verification therefore cannot reach the next attempt.
+--
+-- The verifier's lease is in the record's text: the row of dedup.claim_texts that has its readable
+-- group, key, owner and note. It borrows the column `replaced`, which otherwise holds the previous
+-- attempt of a running claim:
+--   {"verification": {"fence", "token_fence", "request", "caller", "owner", "is_open", "ends"}}
 
 -- Returns the record's latest verification, or null. p_replaced is from the record's text.
 CREATE OR REPLACE FUNCTION dedup.verification_in(p_replaced jsonb, p_record dedup.fact)
@@ -17,13 +21,32 @@ CREATE OR REPLACE FUNCTION dedup.verification_in(p_replaced jsonb, p_record dedu
                AND (p_replaced #>> '{verification,fence}')::bigint = p_record.fence
               THEN p_replaced -> 'verification' END $$;
 
--- Returns the verification that the record's token can still finish, or null. Its lease may have
--- expired.
-CREATE OR REPLACE FUNCTION dedup.open_verification(p_record dedup.fact) RETURNS jsonb
+CREATE OR REPLACE FUNCTION dedup.last_verification(p_record dedup.fact) RETURNS jsonb
   LANGUAGE sql STABLE AS $$
-  SELECT verification
-    FROM dedup.verification_in((dedup.read_text(p_record)).replaced, p_record) verification
-   WHERE (verification -> 'is_open')::boolean $$;
+  SELECT CASE WHEN dedup.is_open(p_record.meta) AND NOT dedup.is_running(p_record.meta)
+              THEN dedup.verification_in((dedup.read_text(p_record)).replaced, p_record) END $$;
+
+-- The fence in the verifier's token. A verification that release 0.5.0 stored has only one fence.
+CREATE OR REPLACE FUNCTION dedup.token_fence(verification jsonb) RETURNS bigint
+  LANGUAGE sql IMMUTABLE AS $$
+  SELECT coalesce(verification -> 'token_fence', verification -> 'fence')::bigint $$;
+
+-- Returns the verification of the record with this fence while the verifier's lease is active, or
+-- null.
+CREATE OR REPLACE FUNCTION dedup.active_verification_v1(p_digest uuid, p_fence bigint) RETURNS text
+  LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET enable_seqscan = off AS $$
+DECLARE
+  v_verification jsonb := (
+    SELECT texts.replaced -> 'verification' FROM dedup.claim_texts texts
+     WHERE texts.digest = p_digest AND texts.fence = p_fence);
+BEGIN
+  RETURN CASE WHEN (v_verification -> 'fence')::bigint = p_fence
+               AND (v_verification -> 'is_open')::boolean
+               AND dedup.now_ms() < (v_verification -> 'ends')::bigint
+              THEN v_verification END;
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.active_verification_v1 TO dedup_service;
 
 -- Adds the end of a verification to the audit log. p_result is happened, not-happened or failed.
 CREATE OR REPLACE FUNCTION dedup.audit_verification(p_record dedup.fact, p_topic text,
@@ -51,10 +74,29 @@ BEGIN
   PERFORM dedup.index_claims(ARRAY[p_new_record.digest]);
 END $$;
 
+-- Gives a verified record the fence of its verifier's token, so that the token can complete it.
+CREATE OR REPLACE FUNCTION dedup.take_token_fence(p_found dedup.found_record, p_fence bigint)
+  RETURNS dedup.found_record LANGUAGE plpgsql AS $$
+DECLARE
+  v_record   dedup.fact := p_found.fact;
+  v_row      dedup.claims := p_found.stored;
+  v_old_text dedup.claim_texts := dedup.read_text(v_record);
+  v_new_text dedup.claim_texts := v_old_text;
+BEGIN
+  v_record.fence := p_fence;
+  v_row.fence := p_fence;
+  v_new_text.fence := p_fence;
+  v_new_text.replaced := NULL;
+  PERFORM dedup.save_verification(p_found, v_old_text, v_record, v_new_text);
+  p_found.fact := v_record;
+  p_found.stored := v_row;
+  RETURN p_found;
+END $$;
+
 -- Starts to verify a key that has been in doubt, and unverified, for p_after_ms. p_request is the
 -- hash of the request id, and p_item the request's position in its batch. The status of the
 -- returned row is one of:
---   verifying    the row has the new fence, and the end of the lease
+--   verifying    the row has the fence of the verifier's token, and the end of the lease
 --   reverifying  as verifying, but the lease of the previous verification had expired
 --   replayed     this request has already started the verification
 --   lease-lost   the key has another state, or p_after_ms has not passed yet
@@ -72,6 +114,7 @@ DECLARE
   v_last_verification jsonb := dedup.verification_in(v_old_text.replaced, v_record);
   v_was_open          boolean := (v_last_verification -> 'is_open')::boolean IS TRUE;
   v_ends              bigint := (v_last_verification -> 'ends')::bigint;
+  v_token_fence       bigint := dedup.token_fence(v_last_verification);
   v_response          dedup.finish_row;
 BEGIN
   IF dedup.record_state(v_record.meta, v_record.expires, v_record.ends, p_context.now_ms,
@@ -90,6 +133,7 @@ BEGIN
     END IF;
     v_record := dedup.stored_fact(v_found);
     v_record.fence := dedup.fence_base() | nextval('dedup.fence_counter');
+    v_token_fence := dedup.fence_base() | nextval('dedup.fence_counter');
     -- Store an expired lease as ended, so that the new token cannot pass for the claim's owner.
     IF dedup.is_running(v_record.meta) THEN
       v_record.meta := dedup.lapsed_meta(v_record.meta);
@@ -100,13 +144,14 @@ BEGIN
       p_digest, v_record.fence, v_topic.topic_id, p_group,
       v_new_text.key, v_new_text.owner, v_new_text.note,
       jsonb_build_object('verification', jsonb_build_object(
-        'fence', v_record.fence, 'request', p_request, 'caller', p_caller,
-        'owner', p_owner, 'is_open', true, 'ends', v_ends)));
+        'fence', v_record.fence, 'token_fence', v_token_fence, 'request', p_request,
+        'caller', p_caller, 'owner', p_owner, 'is_open', true, 'ends', v_ends)));
     PERFORM dedup.save_verification(v_found, v_old_text, v_record, v_new_text);
     v_response := dedup.row_of_record(
       p_item, CASE WHEN v_was_open THEN 'reverifying' ELSE 'verifying' END, v_record, NULL);
     v_response.expires := (v_found.fact).expires;
   END IF;
+  v_response.fence := v_token_fence;
   v_response.ends := v_ends;
   RETURN v_response;
 END $$;
@@ -143,8 +188,8 @@ GRANT EXECUTE ON FUNCTION dedup.start_verifications_v1 TO dedup_service;
 -- Applies any operation but a completion to the record's open verification. The status is one of:
 --   extended      the verifier's lease was extended
 --   unverified    after a release of any kind; the key stays in doubt
---   not-happened  the next attempt is running under this fence. If no attempt is left, the key is
---                 released and exhausted instead
+--   not-happened  the next attempt is running under the token's fence. If no attempt is left, the
+--                 key is released and exhausted instead
 CREATE OR REPLACE FUNCTION dedup.finish_verification(p_item int, p_operation text,
     p_request dedup.finish_item, p_found dedup.found_record, p_verification jsonb)
   RETURNS dedup.finish_row LANGUAGE plpgsql AS $$
@@ -180,13 +225,20 @@ BEGIN
     v_new_text.note := p_request.note;
   END IF;
   IF v_status = 'not-happened' THEN
+    v_record.fence := p_request.fence;
+    v_new_text.fence := p_request.fence;
     v_record.expires := dedup.expiry_after_hold(p_found.fact, v_topic);
+  END IF;
+  IF dedup.is_running(v_record.meta) THEN
+    v_record.first_seen := v_record.at_ms;
+    v_record.expires := greatest(v_record.expires, dedup.after(v_record.at_ms, v_topic.window_ms));
   END IF;
   PERFORM dedup.save_verification(p_found, v_old_text, v_record, v_new_text);
   IF v_record.expires > (p_found.fact).expires THEN
     PERFORM dedup.record_new_window(v_record, v_topic.topic_id);
   END IF;
   v_response := dedup.row_of_record(p_item, v_status, v_record, NULL);
+  v_response.fence := p_request.fence;
   v_response.ends := v_ends;
   -- A claim that is held in doubt does not expire, whatever its row says (holds.sql).
   IF dedup.is_held(v_record.meta, v_record.expires, v_record.ends, v_record.at_ms,

@@ -75,6 +75,17 @@ BEGIN
    WHERE u.digest = delivered.digest AND u.fence = delivered.fence;
 END $$;
 
+-- The time until which a claim that is delivered now may stay open in its key's home. Its token can
+-- extend the lease there for as long as dedup.taken has its row, by up to one window at a time.
+CREATE OR REPLACE FUNCTION dedup.delivered_open_until(p_entry dedup.journal) RETURNS bigint
+  LANGUAGE plpgsql AS $$
+BEGIN
+  IF p_entry.expires_ms = dedup.forever() THEN RETURN p_entry.expires_ms; END IF;
+  RETURN (p_entry.expires_ms - p_entry.first_seen_ms) + greatest(
+    dedup.now_ms() + dedup.entry_retention_ms(p_entry.meta, NULL, 0),
+    dedup.origin_until(p_entry.first_seen_ms, greatest(p_entry.expires_ms, p_entry.ends_ms)));
+END $$;
+
 -- Deletes the entries that the key's home has received and merged, and their records in this home.
 -- If this home decides `eventual` topics for p_for, the records of ended grants stay for their
 -- window, so that it can recognise redeliveries by itself. Returns ok or wrong-home.
@@ -93,11 +104,12 @@ BEGIN
     DELETE FROM dedup.journal j
      WHERE j.for_home = p_for AND j.id = ANY (p_ids)
        AND (dedup.is_in_delivery(j) OR NOT dedup.is_open(j.meta))
-    RETURNING j.digest, j.fence, j.meta, j.expires_ms),
+    RETURNING j.digest, j.fence, j.meta,
+              CASE WHEN dedup.is_open(j.meta) THEN dedup.delivered_open_until(j) END AS open_until),
   -- Remember the claims that are still open, so that requests for their keys go to the key's home.
   delivered_open AS (
     INSERT INTO dedup.moved_open AS m (digest, until_ms)
-      SELECT d.digest, max(d.expires_ms) FROM delivered d WHERE dedup.is_open(d.meta) GROUP BY 1
+      SELECT d.digest, max(d.open_until) FROM delivered d WHERE dedup.is_open(d.meta) GROUP BY 1
       ON CONFLICT (digest) DO UPDATE SET until_ms = greatest(m.until_ms, excluded.until_ms))
   SELECT array_agg(d.digest), array_agg(d.fence) INTO v_digests, v_fences
     FROM delivered d WHERE NOT v_keeps_ended OR dedup.is_open(d.meta);

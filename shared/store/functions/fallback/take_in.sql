@@ -80,7 +80,8 @@ BEGIN
            entry.first_seen_ms, entry.expires_ms, origin.until_ms
       FROM unnest(v_items) pos JOIN dedup.topics t ON t.topic_id = p_topics[pos],
            unnest(ARRAY[p_entries[pos]]) entry,
-           dedup.origin_until(entry.first_seen_ms, entry.expires_ms) origin(until_ms);
+           dedup.origin_until(entry.first_seen_ms,
+             dedup.present_until(entry.meta, entry.expires_ms, entry.ends_ms)) origin(until_ms);
   RETURN v_items;
 END $$;
 

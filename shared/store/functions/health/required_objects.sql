@@ -16,6 +16,7 @@ CREATE OR REPLACE FUNCTION dedup.required_objects()
     ('damaged_archives', 'archive_id'), ('doubt', 'one'),
     ('ended_sessions', 'session'), ('entities', 'digest'), ('entity_events', 'entity, version'),
     ('entity_pass', 'one'), ('event_decisions', 'record'), ('feeds', 'process'),
+    ('filter_runs', 'topic, grp, run'),
     ('filter_chunks', 'filter_id, n, page'), ('filters', 'filter_id'), ('floors', 'topic_id, grp'),
     ('forget_log', 'pos'), ('forget_position', 'one'), ('forgotten_keys', 'digest'), ('heartbeat', 'one'),
     ('home', 'one'), ('id_flushes', 'id'), ('import_sources', 'number'), ('imported', 'source, kind, id'),

@@ -35,9 +35,9 @@ CREATE OR REPLACE FUNCTION dedup.take_sql_counts() RETURNS TABLE (topic text, co
 
 -- Turns a report, and the verdicts of SQL callers, into the amounts to add to each series in each
 -- minute. The report is a JSON array of {topic, home, group, age_ms, counts, ages}, whose requests
--- were served age_ms ago. A new group loses its name beyond 100 groups in its topic, or 10,000
--- series in all. A new topic counts as `other` beyond 10,000 pairs of topic and home, so that
--- groups never crowd out topics.
+-- were served age_ms ago. A new group loses its name beyond 100 groups in its topic (the busiest
+-- new ones come first; see also groups.sql), or 10,000 series in all. A new topic counts as `other`
+-- beyond 10,000 pairs of topic and home, so that groups never crowd out topics.
 CREATE OR REPLACE FUNCTION dedup.reported_counts(p_report json, p_now_ms bigint)
   RETURNS SETOF dedup.stats_totals LANGUAGE plpgsql AS $$
 DECLARE
@@ -55,6 +55,7 @@ BEGIN
     SELECT s.topic, (SELECT h.name FROM dedup.home h), '', 0, s.counts FROM dedup.take_sql_counts() s
   ), compared AS MATERIALIZED (
     SELECT r.*, stored.name IS NOT NULL AS is_stored,
+           sum(r.counts[1] + r.counts[2]) OVER (PARTITION BY r.topic, r.grp) AS verdicts,
            stored.name IS NULL AND r.grp <> '' AND NOT EXISTS (
              SELECT FROM dedup.stats_totals t
               WHERE t.topic = r.topic AND dedup.series_group(t.home) = r.grp OFFSET 0) AS is_new_group
@@ -70,7 +71,7 @@ BEGIN
              WHEN c.is_stored OR c.grp = '' THEN c.grp
              WHEN NOT v_has_group_room THEN NULL
              WHEN NOT c.is_new_group THEN c.grp
-             WHEN dense_rank() OVER (PARTITION BY c.topic, c.is_new_group ORDER BY c.grp)
+             WHEN dense_rank() OVER (PARTITION BY c.topic, c.is_new_group ORDER BY c.verdicts DESC, c.grp)
                   + (SELECT count(DISTINCT nullif(dedup.series_group(t.home), ''))
                        FROM dedup.stats_totals t WHERE t.topic = c.topic) <= 100 THEN c.grp END) AS name,
            ((p_now_ms - c.age_ms) / 60000)::int AS minute, c.counts
@@ -165,6 +166,7 @@ BEGIN
   v_minute := v_now_ms / 60000;
   PERFORM dedup.prune_stats(v_minute);
   IF NOT EXISTS (SELECT FROM dedup.stats_reports r WHERE r.process = p_process AND r.number >= p_number) THEN
+    PERFORM dedup.make_room_for_groups(p_series::json, v_minute);
     FOR v_added IN
       SELECT array_agg(added) FROM dedup.reported_counts(p_series::json, v_now_ms) added GROUP BY added.minute
     LOOP

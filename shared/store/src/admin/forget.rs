@@ -40,6 +40,22 @@ struct Preview {
 impl Admin {
     /// Forgets a key in its home and in every cache of every instance, and waits briefly for the instances.
     pub async fn forget(&self, key: &Key<'_>, action: &AdminAction<'_>, dry_run: bool, deadline: Instant) -> Result<Forgotten, Rejection> {
+        // Without a fence, a repeated request could free an attempt that the operator has never seen.
+        let guarded = AdminAction { force: action.force && action.fence.is_some(), ..*action };
+        let mut forgotten = self.forget_everywhere(key, &guarded, dry_run, deadline).await?;
+        if action.force && matches!(forgotten.outcome, ForgetOutcome::Unfinished(_)) {
+            forgotten.outcome = ForgetOutcome::FenceRequired;
+        }
+        Ok(forgotten)
+    }
+
+    async fn forget_everywhere(
+        &self,
+        key: &Key<'_>,
+        action: &AdminAction<'_>,
+        dry_run: bool,
+        deadline: Instant,
+    ) -> Result<Forgotten, Rejection> {
         let (homes, home) = (&self.tiers.homes, self.tiers.homes.get(key.home()));
         let unchanged = |outcome| Ok(Forgotten { outcome, regions: Vec::new() });
         // A home may have just become a fallback without this instance knowing, so all homes are called if the topic allows fallbacks.

@@ -3,14 +3,17 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use dedup_core::{Group, HomeId, Key, Record, Tier, Topic};
+use dedup_core::{Digest, Group, HomeId, Key, Record, Tier, Topic};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::Admin;
+use super::types::ActiveVerification;
 use crate::cache::cached::Cached;
 use crate::claims::response_rows::{read_record, read_result};
 use crate::fallback::Fallback;
+use crate::home::Home;
+use crate::postgres::JsonText;
 use crate::postgres::calls::{Decoded, scalar};
 use crate::rejection::Rejection;
 use crate::tiers::Validity;
@@ -18,7 +21,7 @@ use crate::topics::retry::home_topic;
 
 const LOOKUP: &str = "SELECT *, r_omitted AS omitted, r_status AS result_status, r_media AS media_type, r_headers AS headers,
                              r_body AS body, r_keep AS keep_until_ms, dedup.confirmed_v1() AS confirmed,
-                             dedup.is_legacy_topic_v1($4) AS is_legacy_topic
+                             dedup.is_legacy_topic_v1($4) AS is_legacy_topic, dedup.active_verification_v1(digest, fence) AS verification
                         FROM dedup.lookup_v1($1, $2, $3) /* dedup: lookup */";
 
 /// The result of looking up a key in a home.
@@ -32,6 +35,8 @@ pub struct HomeLookup {
     pub owner: Option<String>,
     /// Note of a release or extension.
     pub note: Option<String>,
+    /// Set while a consumer is verifying the key.
+    pub verification: Option<ActiveVerification>,
     /// The home's time of the lookup, in ms.
     pub home_ms: i64,
     /// The fallback home (one that decides in place of the key's own) that has the record, if any.
@@ -86,7 +91,7 @@ impl Admin {
         if let Some(hot) = &self.tiers.hot {
             caches.push(report(Tier::Hot, hot.peek(digest).await));
         }
-        Ok(KeyLookup { caches, home: home.read(deadline, LOOKUP, &[&digest.0, &topic.as_str()], read_lookup).await, is_eventual })
+        Ok(KeyLookup { caches, home: lookup_in(home, digest, topic, deadline).await, is_eventual })
     }
 
     /// Returns the key's record in the home that decides in place of the key's own, unless it is only a copy that `dedup reshard` left.
@@ -99,7 +104,7 @@ impl Admin {
         deadline: Instant,
     ) -> Option<HomeLookup> {
         let digest = home_topic(&self.tiers.homes, home, topic).await.ok()?.scope(&self.tiers.secret, group).digest(key);
-        let lookup = home.read(deadline, LOOKUP, &[&digest.0, &topic.as_str()], read_lookup).await.ok()?;
+        let lookup = lookup_in(home, digest, topic, deadline).await.ok()?;
         lookup.record.as_ref()?;
         let sql = "SELECT dedup.leftover_copies_v1($1, ARRAY[$2::uuid]) = '{}' /* dedup: lookup */";
         let is_grant: bool = home.direct(deadline, async |client, _| scalar(client, sql, &[&key_home.name, &digest.0]).await).await.ok()?;
@@ -108,9 +113,26 @@ impl Admin {
     }
 }
 
+pub(super) async fn lookup_in(home: &Home, digest: Digest, topic: &Topic, deadline: Instant) -> Result<HomeLookup, Rejection> {
+    home.read(deadline, LOOKUP, &[&digest.0, &topic.as_str()], read_lookup).await
+}
+
+pub(super) fn read_verification(row: &Row) -> Decoded<Option<ActiveVerification>> {
+    Ok(row.try_get::<_, Option<JsonText<_>>>("verification")?.map(|JsonText(verification)| verification))
+}
+
 fn read_lookup(row: &Row) -> Decoded<HomeLookup> {
     let (home_ms, is_legacy_topic) = (row.try_get("home_ms")?, row.try_get("is_legacy_topic")?);
-    let mut lookup = HomeLookup { record: None, segment: None, owner: None, note: None, home_ms, decided_in: None, is_legacy_topic };
+    let mut lookup = HomeLookup {
+        record: None,
+        segment: None,
+        owner: None,
+        note: None,
+        verification: read_verification(row)?,
+        home_ms,
+        decided_in: None,
+        is_legacy_topic,
+    };
     if row.try_get::<_, Option<Uuid>>("digest")?.is_some() {
         lookup.record = read_record(row, read_result(row)?)?;
         lookup.segment = Some((row.try_get("segment_id")?, row.try_get("segment_state")?));

@@ -1,6 +1,7 @@
 //! Operator actions and diagnostics.
 
 mod audit;
+pub mod filter_runs;
 pub mod find;
 mod forget;
 mod forget_all;

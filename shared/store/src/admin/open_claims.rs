@@ -8,6 +8,7 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::Admin;
+use super::lookup::{lookup_in, read_verification};
 use super::types::{
     AdminAction, ClaimActionOutcome, ClaimActionResult, ClaimQuery, OpenClaim, OpenClaimCursor, OpenPage, OpenState, Resolution,
 };
@@ -29,10 +30,12 @@ impl Admin {
     ) -> Result<OpenPage, Rejection> {
         let names: Vec<&str> = query.topics.iter().map(Topic::as_str).collect();
         let states: Vec<&str> = query.states.iter().map(|state| state.as_str()).collect();
-        let sql = "SELECT * FROM dedup.open_claims_v2($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) /* dedup: open claims */";
+        let sql = "SELECT *, CASE state WHEN 'in_doubt' THEN dedup.active_verification_v1(digest, fence) END AS verification
+                     FROM dedup.open_claims_v2($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) /* dedup: open claims */";
+        let (note, owner) = (query.note.map(pattern_ignoring_case), query.owner.map(pattern_ignoring_case));
         // The extra row tells whether there is a next page.
         let rows = i32::try_from(limit + 1).unwrap_or(i32::MAX);
-        let params: Params<'_> = &[&names, &states, &query.note, &query.owner, &after.topic_id, &after.list_order, &rows, &query.group];
+        let params: Params<'_> = &[&names, &states, &note, &owner, &after.topic_id, &after.list_order, &rows, &query.group];
         let mut found = self.tiers.homes.get(home).query(deadline, sql, params, read_claim).await?;
         let has_more = found.len() > limit;
         found.truncate(limit);
@@ -48,7 +51,7 @@ impl Admin {
         Ok(self.tiers.homes.get(home).query(deadline, sql, &[&names, &COUNTED_MAX], read).await?.into_iter().flatten().collect())
     }
 
-    /// Releases an open claim in any home that has granted it, so that the next claim is `first`.
+    /// Ends an open claim's lease in any home that has granted it. The next claim is `first`, unless the topic holds failed work.
     pub async fn force_release(&self, key: &Key<'_>, action: &AdminAction<'_>, deadline: Instant) -> Result<ClaimActionResult, Rejection> {
         let sql = "SELECT * FROM dedup.force_release_v1($1, $2, $3, $4, $5, $6, $7, $8, $9) /* dedup: force release */";
         self.call_possible_holders(key, &AdminAction { force: false, ..*action }, deadline, sql, &[]).await
@@ -84,22 +87,25 @@ impl Admin {
     ) -> Result<ClaimActionResult, Rejection> {
         let mut homes = vec![key.home()];
         homes.extend(self.fallbacks.possible_holders(self.tiers.homes.get(key.home()), action.topic));
-        let one = async |id: &HomeId| {
+        let fences = self.fences_of_attempt(&homes, key, action, deadline).await;
+        let one = async |(id, fence): (&HomeId, Option<Fence>)| {
             let home = self.tiers.homes.get(*id);
             let (digest, topic, group) =
                 (self.digest_of(home, key, action, deadline).await?.0, action.topic.as_str(), action.group.as_str());
-            let (fence, is_guarded) = (action.fence.map(|fence| fence.0), !action.force);
+            let (fence, is_guarded) = (fence.map(|fence| fence.0), !action.force);
             let params = [&[&digest as _], details, &[&action.actor, &topic, &group, &action.reason, &fence, &is_guarded]].concat();
-            home.query_one(Lane::Operators, deadline, sql, &params, |row| if_ok(row, read_outcome)).await
+            home.query_one(Lane::Operators, deadline, sql, &params, |row| if_ok(row, |row| read_outcome(row, action))).await
         };
-        let results = join_all(homes.iter().map(one)).await;
-        let is_left_open = |result: &Result<ClaimActionOutcome, _>| matches!(result, Err(_) | Ok(ClaimActionOutcome::Rejected));
+        let results = join_all(homes.iter().zip(fences).map(one)).await;
+        let is_refused =
+            |outcome: &ClaimActionOutcome| matches!(outcome, ClaimActionOutcome::Rejected { .. } | ClaimActionOutcome::FenceRequired);
+        let is_left_open = |result: &Result<ClaimActionOutcome, _>| result.as_ref().ok().is_none_or(is_refused);
         let mut incomplete: Vec<_> = homes.iter().zip(&results).filter(|(_, result)| is_left_open(result)).map(|(id, _)| *id).collect();
         let found = |wanted: fn(&ClaimActionOutcome) -> bool| results.iter().position(|result| result.as_ref().is_ok_and(wanted));
         // If no claim was open, prefer the response of the key's home, unless that has no record.
         let at = found(|outcome| matches!(outcome, ClaimActionOutcome::Applied { .. }))
             .or_else(|| results[0].is_err().then_some(0))
-            .or_else(|| found(|outcome| matches!(outcome, ClaimActionOutcome::Rejected | ClaimActionOutcome::Changed)))
+            .or_else(|| found(|outcome| !matches!(outcome, ClaimActionOutcome::NotOpen { .. })))
             .or_else(|| found(|outcome| !matches!(outcome, ClaimActionOutcome::NotOpen { state } if state == "absent")));
         let at = at.unwrap_or_default();
         let outcome = results.into_iter().nth(at).unwrap_or_else(|| Err(Rejection::unknown()))?;
@@ -110,6 +116,23 @@ impl Admin {
             incomplete.extend(self.remove_claim_copies(key.home(), &[digest.0], deadline).await);
         }
         Ok(ClaimActionResult { outcome, decided_in: (at > 0).then_some(homes[at]), incomplete })
+    }
+
+    /// Returns the fence to pass to each of `homes`. An attempt that a fallback home has delivered has another fence in the key's home, so
+    /// a home that has the attempt which the operator named is passed its own fence for it.
+    async fn fences_of_attempt(&self, homes: &[HomeId], key: &Key<'_>, action: &AdminAction<'_>, deadline: Instant) -> Vec<Option<Fence>> {
+        let Some(fence) = action.fence.filter(|_| homes.len() > 1) else { return vec![action.fence; homes.len()] };
+        // An unresponsive home must leave time for the action itself.
+        let deadline = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
+        let read = async |id: &HomeId| {
+            let home = self.tiers.homes.get(*id);
+            lookup_in(home, self.digest_of(home, key, action, deadline).await.ok()?, action.topic, deadline).await.ok()?.record
+        };
+        let records = join_all(homes.iter().map(read)).await;
+        let identity = |record: &Record| (record.first_seen_ms, record.attempt);
+        let named = records.iter().flatten().find(|record| record.fence == fence).map(|record| identity(record));
+        let own_fence = |record: &Record| if Some(identity(record)) == named { record.fence } else { fence };
+        records.iter().map(|record| Some(record.as_deref().map_or(fence, own_fence))).collect()
     }
 
     /// Removes the copies that `dedup reshard` left in other homes of claims that are no longer open in `own`. Those homes would list a
@@ -160,16 +183,27 @@ fn read_claim(row: &Row) -> Decoded<(OpenClaimCursor, Option<OpenClaim>)> {
         fence: Fence(row.try_get("fence")?),
         first_seen_ms: row.try_get("first_seen")?,
         expires_ms: row.try_get("expires")?,
-        ends_ms: row.try_get("ends")?
+        ends_ms: row.try_get("ends")?,
+        verification: read_verification(row)?
     });
     Ok((position, Some(claim)))
 }
 
-fn read_outcome(row: &Row) -> Decoded<ClaimActionOutcome> {
+/// Returns a Postgres regular expression that finds `text` in any case. In the locale `C`, Postgres itself knows the case of ASCII only.
+fn pattern_ignoring_case(text: &str) -> String {
+    let any_case = |letter: char| match letter {
+        _ if letter.is_ascii_punctuation() => format!("\\{letter}"),
+        _ => format!("(?:{letter}|{}|{})", letter.to_lowercase(), letter.to_uppercase()),
+    };
+    text.chars().map(any_case).collect()
+}
+
+fn read_outcome(row: &Row, action: &AdminAction<'_>) -> Decoded<ClaimActionOutcome> {
     Ok(match row.try_get("outcome")? {
         "not-open" => ClaimActionOutcome::NotOpen { state: row.try_get("state")? },
+        "changed" if action.fence.is_none() => ClaimActionOutcome::FenceRequired,
         "changed" => ClaimActionOutcome::Changed,
-        "refused" => ClaimActionOutcome::Rejected,
+        "refused" => ClaimActionOutcome::Rejected { is_verifying: row.try_get::<_, &str>("state")? == "verifying" },
         outcome => ClaimActionOutcome::Applied {
             attempt: row.try_get("attempt")?,
             fence: Fence(row.try_get("fence")?),

@@ -46,8 +46,10 @@ pub enum HeldStatus {
     Held,
     /// An earlier request has resolved the attempt with the given fence in this way.
     Replayed,
-    /// A later attempt than the one with the given fence is held.
+    /// A later attempt than the one with the given fence is held, or the resolution needs a fence and none was given.
     Changed,
+    /// A consumer is verifying it.
+    Verifying,
     /// It has another state.
     NotHeld,
 }
@@ -145,6 +147,7 @@ fn read_result(row: &Row) -> Result<HomeResult, tokio_postgres::Error> {
         "held" => HeldStatus::Held,
         "replayed" => HeldStatus::Replayed,
         "changed" => HeldStatus::Changed,
+        "verifying" => HeldStatus::Verifying,
         "not_held" => HeldStatus::NotHeld,
         _ => return Ok(Err(Rejection::not_applied(RejectionKind::KeyBusy))),
     };
@@ -160,7 +163,7 @@ fn combine(results: Vec<(HomeId, HomeResult)>) -> HomeResult {
         Err(Rejection { applied: Applied::Unknown, .. }) => 1,
         Err(_) => 2,
         Ok(HeldResult { status: HeldStatus::Replayed, .. }) => 3,
-        Ok(HeldResult { status: HeldStatus::Changed, .. }) => 4,
+        Ok(HeldResult { status: HeldStatus::Changed | HeldStatus::Verifying, .. }) => 4,
         Ok(result) if result.state != "absent" => 5,
         Ok(_) => 6,
     };

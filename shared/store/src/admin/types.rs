@@ -81,6 +81,20 @@ pub struct OpenClaim {
     pub ends_ms: i64,
     /// Home time at which the claim was read, ms.
     pub at_ms: i64,
+    /// Set while a consumer is verifying it.
+    pub verification: Option<ActiveVerification>,
+}
+
+/// A consumer's lease to find out whether the work of a key in doubt happened.
+#[derive(Debug, Clone, serde::Deserialize)]
+pub struct ActiveVerification {
+    /// The name of the verifying worker.
+    pub owner: Option<String>,
+    /// The name of its caller.
+    pub caller: String,
+    /// End of the lease, ms.
+    #[serde(rename = "ends")]
+    pub ends_ms: i64,
 }
 
 /// Selects claims.
@@ -92,7 +106,7 @@ pub struct ClaimQuery<'a> {
     pub states: &'a [OpenState],
     /// Text that the note must contain, ignoring case.
     pub note: Option<&'a str>,
-    /// Text that the owner's name must contain, ignoring case.
+    /// Text that the name of the owner or the active verifier must contain, ignoring case.
     pub owner: Option<&'a str>,
     /// Their consumer group.
     pub group: Option<&'a str>,
@@ -137,8 +151,13 @@ pub enum ClaimActionOutcome {
     },
     /// The key's fence differs from the one that the operator passed.
     Changed,
+    /// The key is held or running, and the operator has passed no fence for an action that needs one.
+    FenceRequired,
     /// The action does not apply to this state: a resolve to an active lease, or a forced release to a key in doubt.
-    Rejected,
+    Rejected {
+        /// Whether the lease is a verifier's.
+        is_verifying: bool,
+    },
     /// The key has no open claim.
     NotOpen {
         /// The key's state: `absent`, `expired`, `done`, `released` or `issued`.
@@ -231,7 +250,7 @@ pub struct AdminAction<'a> {
     pub group: &'a Group<'a>,
     /// The fence that the record must still have.
     pub fence: Option<Fence>,
-    /// Whether a resolve may end an active lease, and a forget may remove a claim that blocks its key.
+    /// Whether a resolve may end an active lease, and a forget with a fence may remove a claim that blocks its key.
     pub force: bool,
 }
 
@@ -246,6 +265,8 @@ pub enum ForgetOutcome {
     Replayed,
     /// Its fence differs from the one that the operator passed, or it has no record any more.
     Changed,
+    /// It has a claim that blocks it, and the operator has passed `force` without a fence.
+    FenceRequired,
     /// It has a claim in this state, which stays.
     Unfinished(OpenState),
 }

@@ -195,7 +195,7 @@ async fn handle_status<W: Operation>(home: &Home, entries: Entries<W>, status: &
 }
 
 fn handle_error<W: Operation>(home: &Home, entries: Entries<W>, error: &CallError, unfinished: &mut Unfinished<Item<W>>) {
-    tracing::warn!(home = %home.spec.name, keys = entries.len(), error = chain(error), "call to home database failed");
+    home.log_failed_call(error);
     home.metrics.home_error(&home.spec.name);
     if !matches!(error, CallError::NotApplied { is_retryable: true, .. }) {
         home.health.record_failure(W::NAME, error);

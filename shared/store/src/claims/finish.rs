@@ -48,7 +48,7 @@ pub enum FinishOp {
         lease_ms: Option<i64>,
         /// A note for the next owner.
         note: Option<String>,
-        /// A verification (`verify.rs`) found that the work did not happen. This ends it, and starts the next attempt under the same fence.
+        /// A verification (`verify.rs`) found that the work did not happen. This ends it, and starts the next attempt under the same token.
         not_happened: bool,
     },
     /// Starts to verify a key in doubt. Only [`Claims::verify`] sends this.

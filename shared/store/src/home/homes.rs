@@ -13,6 +13,7 @@ use super::{Backlog, DIRECT_CALLS_MAX, Filters, Forgets, Health, Home, Link, Ser
 use crate::metrics::StoreMetrics;
 use crate::ownership::MapTracker;
 use crate::postgres::{Durability, PgTarget};
+use crate::tools::log_limit::LogLimit;
 
 /// The configuration of one home.
 #[derive(Clone)]
@@ -80,6 +81,7 @@ impl Homes {
                 filters: Filters::new(Arc::clone(&segments_changed)),
                 metrics: metrics.clone(),
                 direct_calls: Semaphore::new(DIRECT_CALLS_MAX),
+                failure_log: LogLimit::default(),
                 link,
             })
         };
@@ -127,6 +129,11 @@ impl Homes {
     /// Returns the routing table.
     pub fn table(&self) -> &Arc<HomeTable> {
         &self.table
+    }
+
+    /// Returns the deployment's homes that the routing table lacks, as when a region was added after this instance had started.
+    pub fn unconfigured(&self) -> Vec<String> {
+        self.ownership.unconfigured_homes()
     }
 
     /// Returns the topics that have `mode: observe` in any home. That is a dry run: callers get `first` even for a duplicate.

@@ -4,6 +4,7 @@
 //! prefix from a source home to target homes, and then hands it over. An exchange merges this copy with a home's (`exchange.rs`). A home
 //! that is behind the map is suspended and returns no verdicts. A loss is a period whose keys a home may lack.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -78,6 +79,13 @@ impl MapTracker {
     pub fn unfinished_moves(&self, home: HomeId) -> Vec<RecordedMove> {
         let known = self.known();
         known.states[usize::from(home.0)].iter().flat_map(|state| &state.moves).filter(|moved| !moved.is_finished()).cloned().collect()
+    }
+
+    /// Returns the homes that own a prefix, and that this instance's configuration lacks.
+    pub fn unconfigured_homes(&self) -> Vec<String> {
+        let known = self.known();
+        let owners: BTreeSet<&String> = known.map.prefixes().into_values().flatten().collect();
+        owners.into_iter().filter(|name| self.table.id_of(name).is_none()).cloned().collect()
     }
 
     /// Returns the home's possible loss that no operator has acknowledged.

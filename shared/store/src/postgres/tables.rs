@@ -46,6 +46,7 @@ const FILES: &[(&str, &str)] = migration_files![
     "V32__skipped_keys",
     "V33__standby_history",
     "V34__legacy_topics",
+    "V35__filter_runs",
 ];
 
 /// Converts the schema of release 0.1.0-alpha into the baseline migration's.

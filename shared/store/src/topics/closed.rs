@@ -16,6 +16,7 @@ use super::changes::TopicAudit;
 use super::unfinished::Unfinished;
 use super::{BUSY, Topics, UNREACHABLE, applied, closed_wait_ms, tag};
 use crate::home::{Closing, Home, TopicRow};
+use crate::postgres::calls::scalar;
 use crate::rejection::{Applied, Rejection};
 use crate::tools::timeouts::longer_in_tests;
 use crate::tools::watched;
@@ -142,7 +143,7 @@ impl Topics {
             Change::Delete => {
                 let homes: Vec<String> = used.into_iter().filter(|(_, used)| *used).map(|(name, _)| name).collect();
                 if !homes.is_empty() {
-                    return Err(TopicsError::InUse { homes });
+                    return Err(TopicsError::InUse { homes, until_ms: self.used_until(topic, deadline).await? });
                 }
                 (old.policy.clone(), true)
             }
@@ -169,6 +170,14 @@ impl Topics {
         }
         let homes = applied(self.send_to_all_homes(&row, deadline).await, &row);
         Ok((row, homes))
+    }
+
+    /// Returns the time until which the topic may have live records in any home, apart from held ones.
+    async fn used_until(&self, topic: &Topic, deadline: Instant) -> Result<Option<i64>, Rejection> {
+        let sql = "SELECT dedup.topic_used_until_v1($1) /* dedup: await closed topic */";
+        let read = async |home: &Arc<Home>| home.direct(deadline, async |client, _| scalar(client, sql, &[&topic.as_str()]).await).await;
+        let times: Result<Vec<Option<i64>>, _> = join_all(self.homes.iter().map(read)).await.into_iter().collect();
+        Ok(times.map_err(|rejection| Rejection::not_applied(rejection.kind))?.into_iter().flatten().max())
     }
 }
 

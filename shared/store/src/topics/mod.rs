@@ -88,8 +88,18 @@ impl Topics {
         join_all(self.homes.iter().map(|h| async move { h.rejection().is_none() && h.topics.refresh(began).await })).await
     }
 
-    /// Fails with the names of the homes that have not responded. `responded` has an entry for each home.
+    /// Checks that an action can reach every home of the deployment.
+    ///
+    /// # Errors
+    /// This instance's configuration lacks a home.
+    pub fn require_configured_homes(&self) -> Result<(), TopicsError> {
+        let unconfigured = self.homes.unconfigured();
+        if unconfigured.is_empty() { Ok(()) } else { Err(TopicsError::HomesUnconfigured(unconfigured)) }
+    }
+
+    /// Fails with the names of the homes that are not configured or have not responded. `responded` has an entry for each configured home.
     fn require_homes(&self, responded: impl IntoIterator<Item = bool>) -> Result<(), TopicsError> {
+        self.require_configured_homes()?;
         let missing: Vec<String> =
             self.homes.iter().zip(responded).filter(|(_, responded)| !responded).map(|(home, _)| home.spec.name.clone()).collect();
         if missing.is_empty() { Ok(()) } else { Err(TopicsError::HomesUnavailable(missing)) }

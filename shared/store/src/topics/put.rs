@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use dedup_core::{OnFailure, Topic, TopicPolicy};
+use dedup_core::{Mode, OnFailure, Topic, TopicPolicy};
 use futures_util::future::join_all;
 use uuid::Uuid;
 
 use super::calls::Proposal;
 use super::changes::{SettingChanges, TopicAudit};
-use super::unfinished::Unfinished;
+use super::unfinished::{Unfinished, enforces_hold};
 use super::{NO_TOPIC, Topics, applied, send_copy, tag};
 use crate::home::{Home, TopicRow};
 use crate::propagation::await_topics;
@@ -50,6 +50,10 @@ impl Topics {
             };
             if put.omits_on_failure && live.is_some_and(|old| old.policy.policies.on_failure == OnFailure::Hold) {
                 return Err(TopicsError::HoldOmitted);
+            }
+            // In observe mode even completed keys run again, and no count could include those that complete meanwhile.
+            if spec.policies.mode == Mode::Observe && !put.stop_enforcing && live.is_some_and(|old| enforces_hold(&old.policy.policies)) {
+                return Err(TopicsError::HoldEnforced);
             }
             // An identical update creates no new version, but brings outdated homes up to date.
             if let Some(row) = live.filter(|row| spec.matches_policy(&row.policy)) {

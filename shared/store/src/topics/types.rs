@@ -84,6 +84,8 @@ pub struct PutTopic {
     pub omits_on_failure: bool,
     /// How many keys in doubt or exhausted the change may allow to run again.
     pub free_unfinished: i64,
+    /// Whether the operator has confirmed that a topic which holds failed work may change to observe mode.
+    pub stop_enforcing: bool,
     /// Whether to only report the changes.
     pub dry_run: bool,
     /// The caller, for the audit log.
@@ -197,6 +199,9 @@ pub enum TopicsError {
     /// The update would remove a hold policy by omitting it.
     #[error("the update omits on_failure, which is hold")]
     HoldOmitted,
+    /// The update would put a topic that holds failed work into observe mode, without the operator's confirmation.
+    #[error("the update stops enforcing a hold policy")]
+    HoldEnforced,
     /// The change would free more claims than the operator has agreed to.
     #[error("the change would free {} unfinished claims", .0.total())]
     WouldFree(Unfinished),
@@ -206,11 +211,16 @@ pub enum TopicsError {
     /// The change needs these homes, and they have not responded.
     #[error("no response from {}", .0.join(", "))]
     HomesUnavailable(Vec<String>),
+    /// The change needs these homes, and this instance's configuration lacks them.
+    #[error("the configuration lacks {}", .0.join(", "))]
+    HomesUnconfigured(Vec<String>),
     /// The topic may still have unexpired records.
     #[error("unexpired records may still exist in homes {homes:?}")]
     InUse {
         /// The homes that may have some.
         homes: Vec<String>,
+        /// When the last of them expires, unless only held keys or entities remain.
+        until_ms: Option<i64>,
     },
     /// Entities are in states that the change removes or restricts.
     #[error("the change removes or restricts states that still have entities: {homes:?}")]

@@ -35,6 +35,10 @@ impl Unfinished {
     }
 }
 
+pub(super) fn enforces_hold(policies: &Policies) -> bool {
+    policies.mode == Mode::Enforce && policies.on_failure == OnFailure::Hold
+}
+
 impl Topics {
     /// Counts the unfinished claims of a topic or group. Fails unless every home can count its own.
     pub(super) async fn count_unfinished(&self, topic: &Topic, group: Option<&str>, deadline: Instant) -> Result<Unfinished, TopicsError> {
@@ -59,12 +63,11 @@ impl Topics {
         new: &Policies,
         deadline: Instant,
     ) -> Result<Unfinished, TopicsError> {
-        let holds = |policies: &Policies| policies.mode == Mode::Enforce && policies.on_failure == OnFailure::Hold;
         let attempts = |policies: &Policies| match (policies.mode, policies.max_attempts) {
             (Mode::Observe, _) | (_, 0) => i32::MAX,
             (Mode::Enforce, attempts) => attempts,
         };
-        let (frees_in_doubt, frees_exhausted) = (holds(old) && !holds(new), attempts(new) > attempts(old));
+        let (frees_in_doubt, frees_exhausted) = (enforces_hold(old) && !enforces_hold(new), attempts(new) > attempts(old));
         if !frees_in_doubt && !frees_exhausted {
             return Ok(Unfinished::default());
         }

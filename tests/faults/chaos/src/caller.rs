@@ -271,8 +271,18 @@ impl HttpCaller {
     pub async fn forget(&self, worker_id: u32, node: usize, topic_key: &TopicKey) {
         let op = self.recorder.call(Call::new(Kind::Forget, worker_id, self.name(node), topic_key.recorded()));
         let path = format!("/v1/topics/{}/records/forget", topic_key.topic);
-        let body = json!({"key": topic_key.key, "group": topic_key.group(), "reason": "chaos", "force": true});
+        let mut body = json!({"key": topic_key.key, "group": topic_key.group()});
+        // Only a fence lets a forget remove a running claim.
+        if let HttpResult::Status(200, found) = self.post(node, &format!("/v1/topics/{}/records/lookup", topic_key.topic), &body).await
+            && found["home"]["state"] != "done"
+        {
+            body["fence"] = found["home"]["record"]["fence"].clone();
+        }
+        (body["reason"], body["force"]) = (json!("chaos"), json!(true));
         let out = match self.post(node, &path, &body).await {
+            // The key has changed. One of several homes may have forgotten it before another noticed that.
+            HttpResult::Status(409, _) => CallResult::Unknown("changed".into()),
+            HttpResult::Status(200, body) if body["replayed"] == true => CallResult::Unknown("replayed".into()),
             HttpResult::Status(200, body) => forgotten(&body),
             other => self.classify(other, Kind::Forget).out,
         };

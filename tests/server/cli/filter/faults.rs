@@ -1,6 +1,7 @@
 //! The filter, the service or the home fails during a run.
 
 use dedup_testbed::Testbed;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::runs::{BackgroundRun, command, events, file, filter, first_occurrences, id, run_id, topic};
 use crate::support::harness::{options, run, shared};
@@ -124,22 +125,24 @@ fn a_run_resumed_too_late_says_so() {
         assert_eq!((late.code, late.out.as_str()), (Some(5), ""), "{}", late.err);
         assert!(late.err.contains("archived"), "{}", late.err);
         let new_run = filter(&cold.url(), &topic, &[], &input).await;
-        assert_eq!(new_run.code, Some(1), "the lost lines must be given up explicitly: {}", new_run.err);
-        std::fs::remove_file(new_run.err.split("by deleting ").nth(1).unwrap().trim_end()).unwrap();
-        assert_eq!(filter(&cold.url(), &topic, &[], &input).await.code, Some(0));
+        assert!(new_run.code == Some(1) && new_run.err.contains("--abandon mine"), "the lost lines must be given up: {}", new_run.err);
+        assert_eq!(filter(&cold.url(), &topic, &["--abandon", "mine"], &input).await.code, Some(0));
         cold.testbed.stop().await.unwrap();
     });
 }
 
 #[test]
-fn after_a_full_disk_the_next_run_fails_until_the_lost_lines_are_printed() {
+fn after_a_full_disk_the_next_run_on_any_machine_fails_until_the_lost_lines_are_printed() {
     run(async {
         let (url, name) = (crate::support::harness::url("eu", 0).await, topic("full"));
         let input = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&input, "eu:a\neu:b\n").unwrap();
         let path = input.path().to_str().unwrap();
         let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
-        assert_eq!(command(&url, &name, &[path]).stdout(full).spawn().unwrap().wait_with_output().await.unwrap().status.code(), Some(1));
+        let other_machine = tempfile::tempdir().unwrap();
+        let mut failing = command(&crate::support::harness::url("us", 0).await, &name, &[path]);
+        let failed = failing.env("HOME", other_machine.path()).stdout(full).spawn().unwrap().wait_with_output().await.unwrap();
+        assert_eq!(failed.status.code(), Some(1));
 
         let again = filter(&url, &name, &[path], "").await;
         assert_eq!((again.code, again.out.as_str()), (Some(1), ""), "{again:?}");
@@ -147,5 +150,18 @@ fn after_a_full_disk_the_next_run_fails_until_the_lost_lines_are_printed() {
         assert_eq!(filter(&url, &name, &[path, "--resume", run_id], "").await.out, "eu:a\neu:b\n");
         let next = filter(&url, &name, &[path], "").await;
         assert_eq!((next.code, next.out.as_str()), (Some(0), ""), "{next:?}");
+    });
+}
+
+#[test]
+fn a_run_that_waits_for_input_does_not_block_another() {
+    run(async {
+        let (url, name) = (crate::support::harness::url("eu", 0).await, topic("concurrent"));
+        let mut waiting = command(&url, &name, &[]).spawn().unwrap();
+        waiting.stdin.as_mut().unwrap().write_all(b"eu:a\n").await.unwrap();
+        waiting.stdout.as_mut().unwrap().read_exact(&mut [0; 5]).await.unwrap();
+        let other = filter(&url, &name, &[], "eu:a\neu:b\n").await;
+        assert_eq!((other.code, other.out.as_str()), (Some(0), "eu:b\n"), "{other:?}");
+        assert!(waiting.wait().await.unwrap().success());
     });
 }

@@ -43,6 +43,7 @@ fn valid_requests(token: &str) -> Vec<(Method, &'static str, Value)> {
         ("/v1/topics/t/records/forget-all", json!({"group": "g", "reason": "r"})),
         ("/v1/topics/t/forget-jobs", json!({"from": "2020-01-01T00:00:00Z", "reason": "r"})),
         ("/v1/topics/t/records/force-release", json!({"key": "eu:k", "reason": "r"})),
+        ("/v1/topics/t/filter-runs", json!({"run": "r", "group": "g", "state": "running"})),
         ("/v1/topics/t/records/resolve", json!({"key": "eu:k", "as": "retry", "reason": "r"})),
         ("/v1/topics/t/records/resolve/batch", json!({"as": "retry", "reason": "r", "items": [{"key": "eu:k"}]})),
         ("/v1/records/find", json!({"key": "eu:k"})),

@@ -2,6 +2,7 @@
 
 mod connections;
 mod cost;
+mod errors;
 mod files;
 mod fuzz;
 mod headers;

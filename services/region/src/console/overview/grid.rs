@@ -17,7 +17,6 @@ use crate::console::alerts::Alerts;
 use crate::console::formatting::{grouped, source_label};
 use crate::console::links::with_query;
 use crate::console::sanitize::sanitize;
-use crate::stats::counters::GROUPS_MAX;
 
 const PAGE_ROWS: usize = 50;
 /// The duplicate rates from which a cell gets the next darker shade.
@@ -111,7 +110,7 @@ pub fn render(deployment: &Deployment<'_>, regions: &[&Region<'_>], alerts: &Ale
                     "Each cell has the duplicates among the first and duplicate verdicts that the region returned. " (order)
                     @if !wanted.is_empty() { " The filter applies only to this grid." }
                     @if has_other_groups {
-                        " “Other groups” sums those beyond " (GROUPS_MAX) " and the counts from before an upgrade. It may include some requests of the named groups."
+                        " “Other groups” sums those beyond the busiest 100, and the counts from before an upgrade. It may include some requests of the named groups."
                     }
                 }
             }

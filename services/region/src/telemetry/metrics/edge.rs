@@ -1,12 +1,10 @@
 //! Metrics of the service's edge, in front of the store: requests rejected by access control or quotas, configuration reloads and the TLS
 //! certificate.
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use dedup_runtime::tls::Certificates;
-use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
+use dedup_store::LogLimit;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{BoundCounter, Meter};
 
@@ -21,8 +19,6 @@ const REJECTION_CODES: [Code; 6] = [
     Code::QuotaExceeded,
     Code::IssuerUnavailable,
 ];
-/// The limit on log lines per second for each error code.
-const LOG_LINES_PER_SECOND: NonZeroU32 = NonZeroU32::new(5).expect("not 0");
 
 /// The counters of rejections and reloads. Their series start at 0.
 pub struct EdgeMetrics {
@@ -34,8 +30,7 @@ pub struct EdgeMetrics {
 /// The counter and log rate limiter of one error code.
 struct RejectionCounter {
     count: BoundCounter<u64>,
-    log_limiter: DefaultDirectRateLimiter,
-    suppressed: AtomicU64,
+    log_limit: LogLimit,
 }
 
 impl EdgeMetrics {
@@ -47,11 +42,7 @@ impl EdgeMetrics {
         let rejections = REJECTION_CODES.map(|code| {
             let count = rejected.bind(&[KeyValue::new("code", code.as_str()), KeyValue::new("region", region.to_owned())]);
             count.add(0);
-            RejectionCounter {
-                count,
-                log_limiter: RateLimiter::direct(Quota::per_second(LOG_LINES_PER_SECOND)),
-                suppressed: AtomicU64::new(0),
-            }
+            RejectionCounter { count, log_limit: LogLimit::default() }
         });
         let reloads =
             meter.u64_counter("dedup_config_reloads").with_description("Configuration reloads triggered by SIGHUP, by result").build();
@@ -67,11 +58,7 @@ impl EdgeMetrics {
     pub fn count_rejection(&self, code: Code) -> Option<u64> {
         let counter = &self.rejections[REJECTION_CODES.iter().position(|other| *other == code)?];
         counter.count.add(1);
-        if counter.log_limiter.check().is_err() {
-            counter.suppressed.fetch_add(1, Ordering::Relaxed);
-            return None;
-        }
-        Some(counter.suppressed.swap(0, Ordering::Relaxed))
+        counter.log_limit.admit()
     }
 
     /// Counts a configuration reload by its result.
