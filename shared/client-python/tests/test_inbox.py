@@ -151,12 +151,13 @@ def test_a_row_is_not_trusted_while_last_forgotten_fails(consumer, store, databa
 
 @with_each_framework
 def test_old_rows_are_pruned_in_batches(consumer, store, database, monkeypatch):
-    monkeypatch.setattr("dedup_client._inbox.pruning.BATCH_ROWS", 2)
     pay, state = consumer.payer(store), lookup.find_database(store.mode, False).source.state
     state.next_prune = float("inf")
     store.mode = replace(store.mode, retention_ms=1)
     consumer.batch(store, "abcde")
     assert database.inbox_size() == 5
+    # Only now, because a full batch of completed keys also starts the pruning.
+    monkeypatch.setattr("dedup_client._inbox.pruning.BATCH_ROWS", 2)
     state.next_prune = 0
     pay("f")
     wait_for_pruning()

@@ -150,7 +150,7 @@ def test_an_unsettled_key_is_held_no_longer_than_without_verify(client, topic, p
 
 def test_an_operator_overrules_a_verification(demo, topic, protect):
     def verify(key):
-        resolve_as_succeeded(demo.eu, topic, key)
+        resolve_as_succeeded(demo.eu, topic, key, force=True)
         return NotHappened()
 
     with pytest.raises(RetryLater, match="lease-lost"):

@@ -27,8 +27,8 @@ def resolve_as_retry(url: str, topic: str, key: str) -> None:
         http.post("resolve", json={"key": key, "as": "retry", "fence": fence, "reason": "it was not paid"}).raise_for_status()
 
 
-def resolve_as_succeeded(url, topic, key):
-    resolution = {"key": key, "as": "succeeded", "reason": "it was paid"}
+def resolve_as_succeeded(url, topic, key, **options):
+    resolution = {"key": key, "as": "succeeded", "reason": "it was paid", **options}
     httpx.post(f"{url}/v1/topics/{topic}/records/resolve", json=resolution, trust_env=False).raise_for_status()
 
 
