@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{held_keys, hold, holding_topic, keys, resolve};
+use super::{held_keys, hold, holding_topic, keys, listed, resolve};
 use crate::support::api::{check, claim, complete};
 use crate::support::harness::{error_of, run, stdout_of, url};
 
@@ -25,6 +25,21 @@ fn forget_all_counts_unfinished_claims_and_frees_them_only_on_request() {
         assert_eq!(complete(&url, &running.text("claim_token")).await.status, 200);
         assert!(stdout_of(&mut forget_all(&["--free-unfinished", "1"])).await.contains("freed: 0 in progress, 1 in doubt"));
         claim(&url, &topic, json!({"key": "us:held"})).await.is("first");
+    });
+}
+
+#[test]
+fn a_list_from_before_a_forget_all_resolves_nothing() {
+    run(async {
+        let url = url("eu", 0).await;
+        let topic = holding_topic(&url, "stale").await;
+        hold(&url, &topic, "eu:k").await;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, listed(&url, &format!("topic={topic}")).await[0].to_string()).unwrap();
+        stdout_of(&mut keys(&url, "forget-all", &topic, &["--free-unfinished", "1"])).await;
+        let args = ["--as", "succeeded", "--file", file.path().to_str().unwrap()];
+        let output = keys(&url, "resolve", &topic, &args).output().await.unwrap();
+        assert_eq!((output.status.code(), &output.stdout[..]), (Some(1), &b"eu:k: not held (absent)\n"[..]));
     });
 }
 

@@ -168,6 +168,7 @@ fn a_wrapped_list_is_rejected_with_the_cause() {
             (json!(["eu:k", "eu:a", "eu:b", "eu:c"]).to_string(), "JSON array"),
             (format!("# checked on Monday\n{entry}\n"), "line 1: this is a comment"),
             (format!("{entry}\n// the end\n"), "line 2: this is a comment"),
+            (json!({"key": entry["key"], "fence": entry["fence"]}).to_string(), "a whole object"),
             (format!("```json\n{entry}\n```\n"), "Markdown code fence"),
             ("```\neu:k\n```\n".to_owned(), "Markdown code fence"),
         ] {

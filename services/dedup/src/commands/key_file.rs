@@ -35,9 +35,12 @@ pub fn read(path: Option<&Path>, format: &FormatArgs, scope: &ScopeArgs) -> anyh
         ensure!(input.len() as u64 <= INPUT_BYTES_MAX, "it has over {KEYS_MAX} keys or 256 MiB; split it");
         let text = String::from_utf8_lossy(without_bom(&input));
         reject_wrapped_entries(&text)?;
-        if json_claims(&text).next().is_some_and(|first| first.is_ok()) {
+        let is_unselected_json = format.key.is_none() && !format.verbatim && text.trim_start().starts_with("{\"");
+        if is_unselected_json || json_claims(&text).next().is_some_and(|first| first.is_ok()) {
             let claims = json_claims(&text).collect::<Result<_, _>>();
-            return Ok(KeyFile::Claims(distinct(claims.context("each entry must be a whole object of `dedup claims list --json`")?)));
+            return Ok(KeyFile::Claims(distinct(claims.context(
+                "each entry must be a whole object of `dedup claims list --json`; for other JSON, select the key with --key",
+            )?)));
         }
         if lines(&text).any(|line| is_list_header(line) || ListedClaim::parse(line).is_some()) {
             return read_claims(&text).map(KeyFile::Claims);
@@ -51,7 +54,7 @@ pub fn read(path: Option<&Path>, format: &FormatArgs, scope: &ScopeArgs) -> anyh
 fn reject_wrapped_entries(text: &str) -> anyhow::Result<()> {
     let is_array = text.trim_start().starts_with('[') && serde_json::from_str::<IgnoredAny>(text).is_ok();
     ensure!(!is_array, "it is a JSON array; write one entry per line, for example with jq -rc '.[]'");
-    let has_json = lines(text).any(|line| line.trim_start().starts_with('{'));
+    let has_json = lines(text).any(|line| line.trim_start().starts_with("{\""));
     for (line, number) in lines(text).map(str::trim_start).zip(1..) {
         ensure!(!line.starts_with("```") && !line.starts_with("~~~"), "line {number}: this is a Markdown code fence; remove it");
         let is_comment = ["#", "//", "/*"].iter().any(|start| line.starts_with(start));

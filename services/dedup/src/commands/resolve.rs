@@ -211,6 +211,8 @@ async fn resolve_many(client: &Client, args: &ResolveArgs, targets: &[Target]) -
             }
         };
         for ((label, item), result) in batch.iter().zip(&results) {
+            // A listed claim is resolved by its record, whatever key its line shows.
+            let label = result.key.as_ref().filter(|_| item.record.is_some()).unwrap_or(label);
             print_line(format!("{}: {}", printable(label), tally.add(item, result, args.outcome)));
         }
         rest = later;

@@ -101,8 +101,12 @@ pub async fn resolve_key(service: &Service, call: &TopicCall<ResolveRequest>) ->
             Err(Problem::new(Code::UnfinishedClaims, detail).with("state", "in_progress"))
         }
         ClaimActionOutcome::NotOpen { state } => {
-            let problem =
-                not_open("this key has no unfinished record to resolve; to run a completed key again, forget it", state, incomplete);
+            let detail = if state == "done" {
+                "this key is completed; to run it again, forget it"
+            } else {
+                "this key has no unfinished record to resolve"
+            };
+            let problem = not_open(detail, state, incomplete);
             Err(name_holding_groups(service, call, problem).await)
         }
     }

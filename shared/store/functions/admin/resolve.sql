@@ -248,6 +248,8 @@ BEGIN
   judged AS MATERIALIZED (
     SELECT candidate.*, CASE
       WHEN candidate.is_foreign THEN 'absent'
+      WHEN dedup.is_floored(p_topic.name, (candidate.claim_text).grp, (candidate.decoded).fence)
+        THEN 'absent'
       WHEN NOT dedup.is_present(candidate.decoded)
         AND (candidate.archived).kind = dedup.kind_archived() THEN 'done'
       WHEN (candidate.decoded).digest IS NULL THEN 'absent'
