@@ -542,6 +542,8 @@ CREATE TABLE dedup.filter_runs (
     grp text NOT NULL,
     run text NOT NULL,
     generation bigint NOT NULL,
+    input text NOT NULL,
+    last_line bigint NOT NULL,
     heard_ms bigint NOT NULL,
     until_ms bigint NOT NULL
 );

@@ -3,7 +3,7 @@
 use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_runtime::config::Role;
-use dedup_store::{RunReport, RunState};
+use dedup_store::{RunReport, RunState, UnfinishedRun};
 
 use super::ok;
 use super::topic_call::{TopicCall, read_call};
@@ -12,7 +12,7 @@ use crate::service::Service;
 use crate::wire::parse::parse_group;
 use crate::wire::{RunRequest, RunStateValue, RunsResponse, UnfinishedRunDetails};
 
-const RUN_BYTES_MAX: usize = 64;
+const TEXT_BYTES_MAX: usize = 64;
 
 /// Report a run of `dedup filter`
 ///
@@ -32,19 +32,30 @@ pub async fn report_run(
     if input.run.is_empty() {
         return Err(Problem::field("/run", "must not be empty"));
     }
-    dedup_core::check_free_text(&input.run, RUN_BYTES_MAX).map_err(|error| Problem::field("/run", error))?;
+    dedup_core::check_free_text(&input.run, TEXT_BYTES_MAX).map_err(|error| Problem::field("/run", error))?;
+    dedup_core::check_free_text(&input.input, TEXT_BYTES_MAX).map_err(|error| Problem::field("/input", error))?;
     let state = match input.state {
         RunStateValue::Started => RunState::Started,
         RunStateValue::Running => RunState::Running,
         RunStateValue::Finished => RunState::Finished,
     };
-    let report = RunReport { policy: &policy, group: &parse_group(input.group.as_deref())?, run: &input.run, state };
+    let report = RunReport {
+        policy: &policy,
+        group: &parse_group(input.group.as_deref())?,
+        run: &input.run,
+        state,
+        input: &input.input,
+        last_line: input.last_line,
+    };
     let _permit = service.lookup_limit.acquire(&request, deadline).await?;
     let runs = service.store.admin().report_run(&report, deadline).await;
     let runs = runs.map_err(|rejection| service.rejection_problem(&caller, &policy.topic, rejection))?;
     if state == RunState::Started && runs.iter().all(|listed| listed.run != input.run) {
         return Err(Problem::field("/run", "cannot start, because the topic has 1,000 unfinished runs; resume or abandon those first"));
     }
-    let unfinished = runs.into_iter().map(|listed| UnfinishedRunDetails { run: listed.run, silent_ms: listed.silent_ms }).collect();
+    let unfinished = runs
+        .into_iter()
+        .map(|UnfinishedRun { run, silent_ms, input, last_line }| UnfinishedRunDetails { run, silent_ms, input, last_line })
+        .collect();
     Ok(ok(&RunsResponse { unfinished }))
 }

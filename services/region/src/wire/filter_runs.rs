@@ -14,6 +14,12 @@ pub struct RunRequest {
     pub group: Option<String>,
     /// The run's state.
     pub state: RunStateValue,
+    /// Identifies the run's input, in at most 64 bytes. It is stored when the run first starts.
+    #[serde(default)]
+    pub input: String,
+    /// The number of the last line that the run has checked.
+    #[serde(default)]
+    pub last_line: i64,
 }
 
 /// The state of a run.
@@ -42,4 +48,8 @@ pub struct UnfinishedRunDetails {
     pub run: String,
     /// Time since its last report, in milliseconds.
     pub silent_ms: i64,
+    /// The `input` with which it started.
+    pub input: String,
+    /// The highest `last_line` that it has reported.
+    pub last_line: i64,
 }

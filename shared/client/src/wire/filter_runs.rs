@@ -12,6 +12,10 @@ pub struct RunReport {
     pub group: Option<String>,
     /// The run's state.
     pub state: RunState,
+    /// Identifies its input.
+    pub input: String,
+    /// The number of the last line that it has checked.
+    pub last_line: u64,
 }
 
 /// The state of a run.
@@ -40,4 +44,8 @@ pub struct UnfinishedRun {
     pub run: String,
     /// Milliseconds since its last report.
     pub silent_ms: u64,
+    /// Identifies its input.
+    pub input: String,
+    /// It has checked at least up to this line.
+    pub last_line: u64,
 }

@@ -34,6 +34,10 @@ pub struct RunReport<'a> {
     pub run: &'a str,
     /// Its state.
     pub state: RunState,
+    /// Identifies its input. Only the first report that starts the run stores this.
+    pub input: &'a str,
+    /// The last line that it has checked.
+    pub last_line: i64,
 }
 
 /// A run that has started and not finished.
@@ -43,13 +47,17 @@ pub struct UnfinishedRun {
     pub run: String,
     /// The time since its last report.
     pub silent_ms: i64,
+    /// Identifies its input.
+    pub input: String,
+    /// The highest line that it has reported.
+    pub last_line: i64,
 }
 
 impl Admin {
     /// Stores the report, and returns the unfinished runs of its topic and group. A run is added to this region's first home, which must
     /// respond. The other homes have the runs of other regions, and are skipped while they are unreachable.
     pub async fn report_run(&self, report: &RunReport<'_>, deadline: Instant) -> Result<Vec<UnfinishedRun>, Rejection> {
-        let (homes, RunReport { policy, group, run, state }) = (&self.tiers.homes, report);
+        let (homes, RunReport { policy, group, run, state, input, last_line }) = (&self.tiers.homes, report);
         let own = homes.own().chain(homes.iter()).next().map(|home| home.id);
         let generation = policy.generation + policy.groups.get(group.as_str()).copied().unwrap_or_default();
         let call = async |home: &Arc<Home>| {
@@ -59,9 +67,11 @@ impl Admin {
                 RunState::Started | RunState::Running => "running",
                 RunState::Finished => "finished",
             };
-            let sql = "SELECT * FROM dedup.report_run_v1($1, $2, $3, $4, $5, $6, $7, $8) /* dedup: filter run */";
-            let params: Params<'_> = &[&policy.topic.as_str(), &group.as_str(), run, &state, &generation, &policy.window.to_stored()];
-            let runs = home.query(deadline, sql, params, |row: &Row| Ok(from_row!(row, UnfinishedRun { run, silent_ms }))).await;
+            let sql = "SELECT * FROM dedup.report_run_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) /* dedup: filter run */";
+            let params: Params<'_> =
+                &[&policy.topic.as_str(), &group.as_str(), run, &state, input, last_line, &generation, &policy.window.to_stored()];
+            let runs =
+                home.query(deadline, sql, params, |row: &Row| Ok(from_row!(row, UnfinishedRun { run, silent_ms, input, last_line }))).await;
             if is_own { runs } else { Ok(runs.unwrap_or_default()) }
         };
         Ok(join_all(homes.iter().map(call)).await.into_iter().collect::<Result<Vec<_>, _>>()?.concat())

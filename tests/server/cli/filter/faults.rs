@@ -147,6 +147,15 @@ fn after_a_full_disk_the_next_run_on_any_machine_fails_until_the_lost_lines_are_
         let again = filter(&url, &name, &[path], "").await;
         assert_eq!((again.code, again.out.as_str()), (Some(1), ""), "{again:?}");
         let run_id = again.err.split("--resume ").nth(1).and_then(|rest| rest.split(',').next()).unwrap();
+        for (id, input, cause) in [
+            (run_id, "", "ends before line 2"),
+            (run_id, "eu:a\n", "ends before line 2"),
+            (run_id, "eu:x\neu:y\neu:z\n", "starts with another key"),
+            ("mistyped", "eu:a\neu:b\n", "stopped after it had recorded lines"),
+        ] {
+            let wrong = filter(&url, &name, &["--resume", id], input).await;
+            assert!(wrong.code == Some(1) && wrong.err.contains(cause), "{input}: {wrong:?}");
+        }
         assert_eq!(filter(&url, &name, &[path, "--resume", run_id], "").await.out, "eu:a\neu:b\n");
         let next = filter(&url, &name, &[path], "").await;
         assert_eq!((next.code, next.out.as_str()), (Some(0), ""), "{next:?}");
