@@ -1,4 +1,4 @@
-"""Checks that archives of both releases stay correct while either release's janitor runs."""
+"""Checks that an archive of the last release stays correct beside new ones, and after a merge."""
 
 import argparse
 import resource
@@ -130,47 +130,42 @@ class Janitors:
 
 def upgrade(old: Deployment, new: Deployment) -> None:
     janitors = Janitors(old)
-    with old.serve(env=NO_CACHE) as old_instance:
-        old_instance.call("PUT", TOPIC, {"window_ms": 90 * DAY_MS})
-        keys = complete_keys(old_instance, len(FAILPOINTS))
+    with old.serve(env=NO_CACHE) as instance:
+        instance.call("PUT", TOPIC, {"window_ms": 90 * DAY_MS})
+        keys = complete_keys(instance, len(FAILPOINTS))
         janitors.run(old, janitors.age_segment())
-        new.dedup("migrate", "--owner", "dedup_owner", "--home", "eu")
-        with new.serve(env=NO_CACHE) as new_instance:
-            expect_archived(new_instance, keys)
+    new.dedup("migrate", "--owner", "dedup_owner", "--home", "eu")
+    with new.serve(env=NO_CACHE) as instance:
+        expect_archived(instance, keys)
 
-            for number, points in enumerate(FAILPOINTS):
-                keys += complete_keys(new_instance, number)
-                is_dropped = janitors.age_segment()
-                for point in points:
-                    janitors.kill_at(new, point)
-                    for key in keys:
-                        response = claim(new_instance, key.name, key.fingerprint)
-                        assert response["verdict"] == "duplicate", (point, response)
-                if number < len(FAILPOINTS) - 1:
-                    janitors.run(new, is_dropped)
-            janitors.kill_at(new, "merge.verified")
-            unmerged = old.sql(LIVE_ARCHIVES).split()
-            assert len(unmerged) == FAN_IN, unmerged
-            expect_archived(new_instance, keys)
+        for number, points in enumerate(FAILPOINTS):
+            keys += complete_keys(instance, number)
+            is_dropped = janitors.age_segment()
+            for point in points:
+                janitors.kill_at(new, point)
+                for key in keys:
+                    response = claim(instance, key.name, key.fingerprint)
+                    assert response["verdict"] == "duplicate", (point, response)
+            if number < len(FAILPOINTS) - 1:
+                janitors.run(new, is_dropped)
+        janitors.kill_at(new, "merge.verified")
+        unmerged = new.sql(LIVE_ARCHIVES).split()
+        assert len(unmerged) == FAN_IN, unmerged
+        expect_archived(instance, keys)
 
-            expect_archived(old_instance, keys)
-            forgotten = ["eu:plain-3", "eu:both-0", "eu:both-1"]
-            for name in forgotten:
-                old_instance.call(
-                    "POST", f"{TOPIC}/records/forget", {"key": name, "reason": "test"}
-                )
-            keys = [key for key in keys if key.name not in forgotten]
-            expect_fields(claim(old_instance, forgotten.pop(), "other"), verdict="first")
+        forgotten = ["eu:plain-3", "eu:both-0", "eu:both-1"]
+        for name in forgotten:
+            instance.call("POST", f"{TOPIC}/records/forget", {"key": name, "reason": "test"})
+        keys = [key for key in keys if key.name not in forgotten]
+        expect_fields(claim(instance, forgotten.pop(), "other"), verdict="first")
 
-            # The old janitor finishes the merge that the new one began.
-            janitors.kill_at(new, "merge.built")
-            janitors.run(old, "bool_or(state = 'live' AND level > 0) FROM dedup.archives")
-            remaining = old.sql(LIVE_ARCHIVES).split()
-            assert set(remaining).isdisjoint(unmerged), remaining
-            expect_archived(new_instance, keys)
-            expect_archived(old_instance, keys)
-            for name in forgotten:
-                expect_fields(claim(new_instance, name, "other"), verdict="first")
+        janitors.kill_at(new, "merge.built")
+        janitors.run(new, "bool_or(state = 'live' AND level > 0) FROM dedup.archives")
+        remaining = new.sql(LIVE_ARCHIVES).split()
+        assert set(remaining).isdisjoint(unmerged), remaining
+        expect_archived(instance, keys)
+        for name in forgotten:
+            expect_fields(claim(instance, name, "other"), verdict="first")
 
 
 def main() -> None:

@@ -1,4 +1,4 @@
-"""Checks that the programs of the last release free no held key in a migrated home."""
+"""Checks that neither the migration nor the janitor frees a key that the last release held."""
 
 import argparse
 import time
@@ -18,61 +18,58 @@ def claim(instance: Instance, key: str) -> Json:
     return instance.call("POST", f"{TOPIC}/claims", {"key": f"eu:{key}"})
 
 
-def expect(instances: list[Instance], keys: list[str], verdict: str) -> None:
-    for instance in instances:
-        for key in keys:
-            response = claim(instance, key)
-            assert response["verdict"] == verdict, response
+def expect(instance: Instance, keys: list[str], verdict: str) -> None:
+    for key in keys:
+        response = claim(instance, key)
+        assert response["verdict"] == verdict, response
 
 
-def wait_for_settings(instance: Instance, topic: str, settings: Json) -> None:
-    wait_until(
-        lambda: settings.items() <= instance.call("GET", f"/v1/topics/{topic}").items(),
-        what=f"{topic} to have {settings}",
-    )
-
-
-def let_days_pass(old: Deployment, now_ms: int) -> int:
-    """Lets the old janitor rotate and drop segments, and returns the new time."""
-    first_segment = old.sql("SELECT current_segment FROM dedup.layout")
+def let_days_pass(release: Deployment, now_ms: int) -> int:
+    """Lets the janitor rotate and drop segments, and returns the new time."""
+    first_segment = release.sql("SELECT current_segment FROM dedup.layout")
     for _ in range(3):
-        segment = old.sql("SELECT current_segment FROM dedup.layout")
+        segment = release.sql("SELECT current_segment FROM dedup.layout")
         now_ms += DAY_MS + HOUR_MS
-        old.freeze_clock(now_ms)
-        old.run_janitor(f"current_segment <> {segment} FROM dedup.layout")
-    old.run_janitor(f"to_regclass('dedup.claims_s{first_segment}') IS NULL")
+        release.freeze_clock(now_ms)
+        release.run_janitor(f"current_segment <> {segment} FROM dedup.layout")
+    release.run_janitor(f"to_regclass('dedup.claims_s{first_segment}') IS NULL")
     return now_ms
 
 
 def upgrade(old: Deployment, new: Deployment) -> None:
-    now_ms = int(time.time() * 1000)
-    with old.serve() as old_instance:
-        old_instance.call("PUT", TOPIC, POLICY)
-        tokens = {key: claim(old_instance, key)["claim_token"] for key in ("before", "completed")}
-        new.dedup("migrate", "--owner", "dedup_owner", "--home", "eu")
-        claim(old_instance, "after")
-        with new.serve() as new_instance:
-            both = [old_instance, new_instance]
-            claim(new_instance, "new")
-            now_ms = let_days_pass(old, now_ms)
-            held = ["before", "completed", "after", "new"]
-            expect(both, held, "in_doubt")
-            for instance in both:
-                listed = instance.call("GET", "/v1/claims?state=in_doubt")["claims"]
-                assert {entry["key"] for entry in listed} == {f"eu:{key}" for key in held}, listed
+    with old.serve() as instance:
+        instance.call("PUT", TOPIC, POLICY)
+        tokens = {key: claim(instance, key)["claim_token"] for key in ("resolved", "completed")}
+        now_ms = let_days_pass(old, int(time.time() * 1000))
+        expect(instance, list(tokens), "in_doubt")
+        expect(instance, ["running"], "first")
+    new.dedup("migrate", "--owner", "dedup_owner", "--home", "eu")
+    # The migration has restored the real clock.
+    new.freeze_clock(now_ms)
+    with new.serve() as instance:
+        expect(instance, list(tokens), "in_doubt")
+        expect(instance, ["new"], "first")
+        now_ms = let_days_pass(new, now_ms)
+        held = [*tokens, "running", "new"]
+        expect(instance, held, "in_doubt")
+        listed = instance.call("GET", "/v1/claims?state=in_doubt")["claims"]
+        assert {entry["key"] for entry in listed} == {f"eu:{key}" for key in held}, listed
 
-            status, text = old_instance.request("PUT", TOPIC, {"window_ms": 2 * HOUR_MS})
-            assert status != 200, text
-            old_instance.call("PUT", TOPIC, POLICY | {"window_ms": 2 * HOUR_MS})
-            expect(both, held, "in_doubt")
+        status, text = instance.request("PUT", TOPIC, {"window_ms": 2 * HOUR_MS})
+        assert status != 200, text
+        settings = POLICY | {"window_ms": 2 * HOUR_MS}
+        instance.call("PUT", TOPIC, settings)
+        wait_until(
+            lambda: settings.items() <= instance.call("GET", TOPIC).items(), what="the new window"
+        )
+        expect(instance, held, "in_doubt")
 
-            completion = {"claim_token": tokens["completed"], "outcome": "succeeded"}
-            old_instance.call("POST", "/v1/claims/complete", completion)
-            resolution = {"key": "eu:before", "as": "succeeded", "reason": "charged"}
-            old_instance.call("POST", f"{TOPIC}/records/resolve", resolution)
-            old.freeze_clock(now_ms + HOUR_MS)
-            expect(both, ["before", "completed"], "duplicate")
-            wait_for_settings(new_instance, "payments", POLICY | {"window_ms": 2 * HOUR_MS})
+        completion = {"claim_token": tokens["completed"], "outcome": "succeeded"}
+        instance.call("POST", "/v1/claims/complete", completion)
+        resolution = {"key": "eu:resolved", "as": "succeeded", "reason": "charged"}
+        instance.call("POST", f"{TOPIC}/records/resolve", resolution)
+        new.freeze_clock(now_ms + HOUR_MS)
+        expect(instance, list(tokens), "duplicate")
 
 
 def main() -> None:

@@ -95,13 +95,12 @@ def upgrade(old: Deployment, new_executable: Path, state: str) -> Keys:
     old.reset()
     with old.serve() as instance:
         keys = prepare(old, instance, state)
-        new = replace(old, executable=new_executable)
-        for home in new.homes:
-            new.dedup("migrate", "--owner", "dedup_owner", "--home", home)
-        keys.add(instance, "after-migration")
+    new = replace(old, executable=new_executable)
+    for home in new.homes:
+        new.dedup("migrate", "--owner", "dedup_owner", "--home", home)
     with new.serve() as instance:
         expect(instance, keys.completed, "duplicate")
-        keys.add(instance, "after-restart")
+        keys.add(instance, "after-migration")
         if state in FAILPOINTS:
             new.dedup(*RESHARD)
         keys.add(instance, "after-move")

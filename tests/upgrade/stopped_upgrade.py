@@ -1,20 +1,26 @@
-"""Upgrades from a release before the previous one, whose programs must stop and stay stopped."""
+"""Checks that the programs of an old release must stop for the migration, and stay stopped."""
 
 import argparse
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from testkit import Instance, Process, free_port
+from testkit import Instance, Process, free_port, wait_until
 from testkit.deployment import DAY_MS, Deployment, deploy
 
 TOPIC = "/v1/topics/orders"
 MIGRATE = ("migrate", "--owner", "dedup_owner")
-REJECTION = "upgrade this program"
+# A program either reads the version that the home requires, or is rejected by a SQL function.
+REJECTIONS = ("requires client version", "upgrade this program")
 HAS_LEADER = "EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = 4)"
 
 
 def verdict(instance: Instance, key: str) -> object:
     return instance.call("POST", f"{TOPIC}/checks", {"key": key})["verdict"]
+
+
+def is_rejection(output: str) -> bool:
+    return any(text in output for text in REJECTIONS)
 
 
 def error_of(deployment: Deployment, *arguments: str) -> str:
@@ -48,15 +54,29 @@ def refuse_while_running(old: Deployment, new: Deployment) -> None:
     assert old.sql("SELECT schema FROM dedup.home") == schema
 
 
+def expect_rejection(program: Process, is_rejected: Callable[[], bool]) -> None:
+    """Depending on its release, a program exits with the reason, or runs without the home."""
+    with program:
+        wait_until(
+            lambda: not program.running or is_rejected(), what="a rejection", ignore=(OSError,)
+        )
+        if not program.running:
+            assert program.wait() == 1 and is_rejection(program.output()), program.output()
+
+
 def reject_late_programs(old: Deployment) -> None:
     before, instance = old.dump("eu"), Instance(free_port())
-    with late_program(old, "janitor") as janitor:
-        janitor.wait_until_ready(lambda: REJECTION in janitor.output())
-    with late_program(old, "serve", instance.port) as service:
-        service.wait_until_ready(lambda: instance.request("GET", "/healthz"))
+    janitor = late_program(old, "janitor")
+    expect_rejection(janitor, lambda: is_rejection(janitor.output()))
+
+    def is_unavailable() -> bool:
         status, text = instance.request("POST", f"{TOPIC}/checks", {"key": "eu:late"})
         assert status == 503, text
-    assert REJECTION in error_of(old, "export")
+        return True
+
+    expect_rejection(late_program(old, "serve", instance.port), is_unavailable)
+    error = error_of(old, "export")
+    assert is_rejection(error), error
     assert old.dump("eu") == before, "an old program has changed the home"
 
 

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Builds the last release, and upgrades running deployments from it to DEDUP_BIN. Then builds the release before it, or
-# the given older ones, whose programs must stop for the upgrade.
+# Builds the last release, and upgrades deployments from it to DEDUP_BIN. For each given older release, also checks that
+# its programs must stop for the upgrade.
 #
 #   sh tests/upgrade/upgrade.sh [COMMIT...]
 set -eu
@@ -10,9 +10,6 @@ cd "$(dirname "$0")/../.."
 git rev-parse --verify --quiet HEAD >/dev/null || skip_suite 'this directory is not a Git checkout'
 last=$(cat tests/upgrade/last_release/commit.txt)
 git cat-file -e "$last" || fail 'the commits of the releases are missing; in a shallow clone, run git fetch --unshallow'
-# Prints the commits of the data fixtures up to the last release, newest first.
-releases() { git rev-list "$last" | grep -E "^($(cd tests/upgrade/releases && echo * | tr ' ' '|'))"; }
-[ $# -gt 0 ] || set -- "$(releases | sed -n 2p)"
 
 # build_release COMMIT EXECUTABLE: uses today's Cargo profiles, so that most compiled dependencies can be reused.
 build_release() {
@@ -37,7 +34,7 @@ apt_install test
 use_python || skip_suite 'the Python packages could not be installed'
 make_work_dir
 use_release "$last"
-for scenario in rolling sharded held archive; do
+for scenario in stopped claims loaded sharded held archive; do
     within 900 python "tests/upgrade/${scenario}_upgrade.py" "$old" "$DEDUP_BIN"
 done
 for release; do

@@ -1,4 +1,4 @@
-"""The load of rolling_upgrade.py: REST and SQL callers that compete for the same keys."""
+"""The load of loaded_upgrade.py: REST and SQL callers that compete for the same keys."""
 
 import json
 import threading

@@ -1,4 +1,4 @@
-"""Upgrades a deployment under load, and checks that each key is granted exactly once."""
+"""Runs a load before and after an upgrade, and checks that each key is granted exactly once."""
 
 import argparse
 import random
@@ -113,32 +113,24 @@ def open_claim(caller: RestCaller, name: str) -> tuple[Key, Json]:
 
 
 def upgrade(old: Deployment, new: Deployment, ledger: Ledger) -> None:
-    with ExitStack() as stack, ExitStack() as old_janitors, ExitStack() as old_instances:
-        start_janitors(old_janitors, old)
-        olds = start_instances(old_instances, old, "old", ledger)
-        define_topics(olds)
+    with ExitStack() as stack:
         load = start_load(stack, old, ledger)
-        with load.phase("old", olds):
-            before_migration = open_claim(olds[0], "before-migration")
-        with load.phase("migration", olds):
-            for home in new.homes:
-                new.dedup("migrate", "--owner", "dedup_owner", "--home", home)
-            news = start_instances(stack, new, "new", ledger)
-            # An old instance that restarts or reconnects must accept the migrated homes.
-            restarted = RestCaller("old", old_instances.enter_context(old.serve()), ledger)
-        olds[-1] = restarted
-        with load.phase("mixed", olds + news):
-            from_old, from_new = open_claim(olds[0], "from-old"), open_claim(news[0], "from-new")
-            wait_for_rotations(old, 2)
-            news[0].complete(*before_migration)
-            news[0].complete(*from_old)
-            olds[0].complete(*from_new)
-        with load.phase("new janitors", olds + news):
-            old_janitors.close()
-            start_janitors(stack, new)
-            wait_for_rotations(new, 1)
+        with ExitStack() as old_programs:
+            start_janitors(old_programs, old)
+            olds = start_instances(old_programs, old, "old", ledger)
+            define_topics(olds)
+            with load.phase("old", olds):
+                early = open_claim(olds[0], "early")
+                wait_for_rotations(old, 1)
+            last = open_claim(olds[0], "last")
+        for home in new.homes:
+            new.dedup("migrate", "--owner", "dedup_owner", "--home", home)
+        start_janitors(stack, new)
+        news = start_instances(stack, new, "new", ledger)
         with load.phase("new", news):
-            old_instances.close()
+            wait_for_rotations(new, 2)
+            news[0].complete(*early)
+            news[0].complete(*last)
         verify_stored(new, ledger)
 
 
@@ -160,10 +152,11 @@ def verify_grants(ledger: Ledger) -> None:
     for key, winners in ledger.winners.items():
         if len(winners) != 1:
             ledger.failures.append(f"{key} was granted {len(winners)} times: {winners}")
-    for caller in ("old", "new", "sql"):
-        # One grant can be the uncontested claim that the other version completes.
-        if ledger.grants["mixed"][caller] <= 1:
-            ledger.failures.append(f"mixed: the {caller} callers won too few keys")
+    for phase in ("old", "new"):
+        # Two grants can be the uncontested claims that stay open during the upgrade.
+        for caller in (phase, "sql"):
+            if ledger.grants[phase][caller] <= 2:
+                ledger.failures.append(f"{phase}: the {caller} callers won too few keys")
 
 
 def main() -> int:
