@@ -193,9 +193,20 @@ def test_the_callers_pod_in_the_recipe_is_valid(cluster):
     cluster.admin.create("pods", "a", spec=spec)
 
 
-def test_the_documented_migration_uses_the_releases_values_and_waits(dedup):
-    pod = dedup.migrate(*code_blocks("containers.md", "Upgrade with Helm", "bash"))
+def test_the_documented_upgrade_stops_migrates_and_starts_the_release(dedup):
+    stop, migrate, start = code_blocks("containers.md", "Upgrade with Helm", "bash")
+    dedup.namespace.shell(stop).run()
+    pods = dedup.namespace.read("pods?labelSelector=app.kubernetes.io/component!=migrate")
+    assert pods["items"] == []
+    for process in dedup.running.values():
+        assert process.stop() == 0, process.output()
+    dedup.running.clear()
+
+    pod = dedup.migrate(migrate)
     assert pod.container["image"].startswith("registry.example.net/dedup:")
+    dedup.migrate(start)
+    dedup.roll_out()
+    assert dedup.check("orders", "eu:before", token=dedup.admin) == "duplicate"
 
 
 def test_public_roots_still_count_beside_private_ones(dedup, shop):
