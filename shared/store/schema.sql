@@ -10,7 +10,12 @@ CREATE TABLE dedup.claims (
     first_seen integer NOT NULL,
     expires integer NOT NULL,
     ends integer NOT NULL,
-    meta integer NOT NULL
+    meta integer NOT NULL,
+    topic_id integer,
+    grp text,
+    key text,
+    owner text,
+    replaced jsonb
 )
 PARTITION BY LIST (segment_id);
 
@@ -144,26 +149,6 @@ CREATE TABLE dedup.conflicts (
     acknowledged_by text,
     note text
 );
-
-CREATE TABLE dedup.packed_texts (
-    first_fence bigint NOT NULL,
-    packed_ms bigint NOT NULL,
-    segment_id integer NOT NULL,
-    topic_id integer NOT NULL,
-    digests uuid[] NOT NULL,
-    fences bigint[] NOT NULL,
-    groups text[] NOT NULL,
-    keys text[],
-    owners text[],
-    replaced jsonb[],
-    topic_ids integer[]
-)
-WITH (toast_tuple_target='8160');
-ALTER TABLE ONLY dedup.packed_texts ALTER COLUMN groups SET STORAGE EXTERNAL;
-ALTER TABLE ONLY dedup.packed_texts ALTER COLUMN keys SET STORAGE EXTERNAL;
-ALTER TABLE ONLY dedup.packed_texts ALTER COLUMN owners SET STORAGE EXTERNAL;
-ALTER TABLE ONLY dedup.packed_texts ALTER COLUMN replaced SET STORAGE EXTERNAL;
-ALTER TABLE ONLY dedup.packed_texts ALTER COLUMN topic_ids SET STORAGE EXTERNAL;
 
 CREATE TABLE dedup.journal (
     digest uuid NOT NULL,
@@ -377,42 +362,38 @@ CREATE TABLE dedup.imported (
     kind text NOT NULL,
     key jsonb
 );
-
-CREATE TABLE dedup.layout_summary (
-    one boolean DEFAULT true NOT NULL,
-    version uuid,
-    current_segment integer,
-    next_segment integer,
-    origin_ms bigint,
-    segments integer[],
-    archives integer[],
-    filter_ids uuid[],
-    floor_fence bigint,
-    version_table oid,
-    CONSTRAINT layout_summary_one_check CHECK (one)
-);
+CREATE VIEW dedup.texts_in_rows AS
+ SELECT claims.digest,
+    claims.fence,
+    claims.topic_id,
+    claims.grp,
+    claims.key,
+    claims.owner,
+    NULL::text AS note,
+    claims.replaced
+   FROM dedup.claims
+  WHERE (claims.topic_id IS NOT NULL);
 CREATE VIEW dedup.all_texts AS
- WITH packed AS MATERIALIZED (
-         SELECT t.digest,
-            t.fence,
-            t.topic_id,
-            t.grp,
-            t.key,
-            t.owner,
-            t.note,
-            t.replaced
-           FROM dedup.packed_texts p,
-            LATERAL dedup.current_texts(p.*) t(digest, fence, topic_id, grp, key, owner, note, replaced)
+ WITH in_rows AS MATERIALIZED (
+         SELECT texts_in_rows.digest,
+            texts_in_rows.fence,
+            texts_in_rows.topic_id,
+            texts_in_rows.grp,
+            texts_in_rows.key,
+            texts_in_rows.owner,
+            texts_in_rows.note,
+            texts_in_rows.replaced
+           FROM dedup.texts_in_rows
         )
- SELECT packed.digest,
-    packed.fence,
-    packed.topic_id,
-    packed.grp,
-    packed.key,
-    packed.owner,
-    packed.note,
-    packed.replaced
-   FROM packed
+ SELECT in_rows.digest,
+    in_rows.fence,
+    in_rows.topic_id,
+    in_rows.grp,
+    in_rows.key,
+    in_rows.owner,
+    in_rows.note,
+    in_rows.replaced
+   FROM in_rows
 UNION ALL
  SELECT x.digest,
     x.fence,
@@ -424,8 +405,8 @@ UNION ALL
     x.replaced
    FROM dedup.claim_texts x
   WHERE (NOT (EXISTS ( SELECT
-           FROM packed p
-          WHERE (p.digest = x.digest))));
+           FROM in_rows r
+          WHERE (r.digest = x.digest))));
 CREATE SEQUENCE dedup.archive_counter
     AS integer
     START WITH 1
@@ -672,6 +653,21 @@ CREATE TABLE dedup.layout (
     CONSTRAINT layout_one_check CHECK (one)
 );
 
+CREATE TABLE dedup.layout_summary (
+    one boolean DEFAULT true NOT NULL,
+    version uuid,
+    current_segment integer,
+    next_segment integer,
+    origin_ms bigint,
+    segments integer[],
+    archives integer[],
+    filter_ids uuid[],
+    floor_fence bigint,
+    version_table oid,
+    direct_segment integer,
+    CONSTRAINT layout_summary_one_check CHECK (one)
+);
+
 CREATE TABLE dedup.layout_wait (
     one boolean DEFAULT true NOT NULL,
     since_ms bigint NOT NULL,
@@ -896,8 +892,6 @@ ALTER TABLE ONLY dedup.moves
     ADD CONSTRAINT moves_pkey PRIMARY KEY (prefix, source);
 ALTER TABLE ONLY dedup.ownership
     ADD CONSTRAINT ownership_pkey PRIMARY KEY (one);
-ALTER TABLE ONLY dedup.packed_texts
-    ADD CONSTRAINT packed_texts_pkey PRIMARY KEY (first_fence);
 ALTER TABLE ONLY dedup.reconciled
     ADD CONSTRAINT reconciled_pkey PRIMARY KEY (one);
 ALTER TABLE ONLY dedup.sampled_rows

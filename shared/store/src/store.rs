@@ -67,7 +67,7 @@ impl Store {
         let tiers = Arc::new(Tiers { homes: homes.clone(), local, hot, secret });
         let fallbacks = Fallbacks::start(&homes, stop);
         let groups = SeenGroups::start(&homes, stop);
-        let (claims, machines) = (Claims::start(&tiers, &fallbacks, &groups, stop), Machines::start(&tiers));
+        let (claims, machines) = (Claims::start(&tiers, &fallbacks, &groups), Machines::start(&tiers));
         let admin =
             Admin { tiers: Arc::clone(&tiers), topics: Topics::start(homes.clone(), stop.clone()), fallbacks: fallbacks.clone(), groups };
 

@@ -25,7 +25,7 @@ fn p1_fences_rise_across_a_forget_during_a_lock_wait() {
         let row = owner.query_one("SELECT home_id, secret_id FROM dedup.home", &[]).await.unwrap();
         let home: (Uuid, Vec<u8>) = (row.get(0), row.get(1));
         // Raise the function's lock timeout, to leave time for the steps below.
-        let call: String = owner.query_one("SELECT pg_get_functiondef('dedup.decide_v4'::regproc)", &[]).await.unwrap().get(0);
+        let call: String = owner.query_one("SELECT pg_get_functiondef('dedup.decide_v5'::regproc)", &[]).await.unwrap().get(0);
         owner.batch_execute(&call.replace("'25ms'", "'20s'")).await.unwrap();
         let text: String = owner.query_one("SELECT pg_get_functiondef('dedup.insert_records'::regproc)", &[]).await.unwrap().get(0);
         let broken = text.replace("<> p_forget_count THEN", "<> p_forget_count AND false THEN");

@@ -7,16 +7,16 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio_postgres::Client;
 
-use crate::claims::verified_state::without_replay_fields;
+use crate::claims::direct_statements::without_replay_fields;
 use crate::support::api::{check, claim, complete, get, metrics, post, post_within, release, series, topic, topic_with, wait_until_local};
 use crate::support::harness::{options_without_deadline, run};
 
 const KEYS: usize = 20;
 
-/// Logs every write of a record, after waiting for the advisory lock 77. The log's sequence also counts writes that are rolled back.
+/// Logs every write of a record, after waiting for the advisory lock 77.
 const LOG_WRITES: &str = "
     CREATE TABLE dedup.writes (n bigserial, fence text, operation text, call xid8);
-    CREATE FUNCTION dedup.log_write() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0 AS $$
+    CREATE FUNCTION dedup.log_write() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET lock_timeout = 0 AS $$
     BEGIN
       IF NEW.fence = 0 THEN RETURN NEW; END IF;   -- the health probe
       PERFORM pg_advisory_xact_lock_shared(77);
@@ -146,7 +146,7 @@ fn topics_share_calls_and_keep_their_own_settings() {
     });
 }
 
-/// After many new keys, the home inserts without probing. The duplicate's digest rarely sorts first, so that insert fails.
+/// The direct statement grants the new keys, and passes the duplicate to the general function.
 #[test]
 fn an_unexpected_duplicate_changes_no_other_verdict() {
     run(async {
@@ -159,8 +159,6 @@ fn an_unexpected_duplicate_changes_no_other_verdict() {
             assert_eq!(batch.body["counts"], json!({"first": 49, "in_progress": 1}));
             assert!(batch.body["results"].as_array().unwrap().iter().all(|result| result["replayed"] != true), "{batch:?}");
         }
-        let rolled_back = "SELECT (SELECT last_value FROM dedup.writes_n_seq) - count(*) FROM dedup.writes";
-        assert!(home.number(rolled_back).await > 0, "no insert failed, so this test shows nothing");
     });
 }
 
@@ -169,9 +167,9 @@ fn a_changed_topic_fails_no_other_topic_of_its_call() {
     run(async {
         let home = Home::start().await;
         let (changed, other) = (topic(&home.url, "changed").await, topic(&home.url, "other").await);
-        let sql = "SELECT d.status FROM dedup.home h, dedup.decide_v4(h.home_id, h.secret_id, dedup.forever(), NULL, NULL, NULL, $1,
-            ARRAY[$2, $3], ARRAY[0, (SELECT revision FROM dedup.topics WHERE name = $3)], NULL, NULL, NULL, NULL, NULL, NULL,
-            ARRAY[gen_random_uuid()], '{1}', '{1000}', '{0}', '{2}', NULL, NULL, NULL, NULL, NULL, NULL) d";
+        let sql = "SELECT d.status FROM dedup.home h, dedup.decide_v5(h.home_id, h.secret_id, dedup.forever(),
+            ARRAY[$2, $3], ARRAY[0, (SELECT revision FROM dedup.topics WHERE name = $3)], NULL, NULL, NULL,
+            ARRAY[gen_random_uuid()], '{1}', '{1000}', '{0}', '{2}', NULL, NULL, NULL, NULL, NULL, NULL, $1, NULL, NULL) d";
         for (is_shared, status) in [(true, "blocked"), (false, "stale-topics")] {
             assert_eq!(home.owner.query_one(sql, &[&is_shared, &changed, &other]).await.unwrap().get::<_, &str>(0), status);
         }

@@ -2,6 +2,7 @@
 
 mod crashes;
 mod database_call;
+pub mod direct_statements;
 mod equal_keys;
 pub mod inbox;
 mod key_identity;
@@ -10,7 +11,6 @@ pub mod lock_timeouts;
 mod lock_waits;
 mod locked_keys;
 mod mixed_calls;
-mod packed_texts;
 mod pinned_topics;
 mod policies;
 mod query_plans;
@@ -20,7 +20,7 @@ mod releases;
 mod results;
 mod retry_batches;
 pub mod stored_rows;
+mod texts;
 mod unique_ids;
 mod unknown_outcomes;
-pub mod verified_state;
 pub mod windows;

@@ -53,7 +53,7 @@ fn slow_a_locked_key_delays_only_itself() {
     });
 }
 
-/// Rows are 56 bytes wide with one index, and a key costs at most 130 bytes on disk.
+/// A row without its text is 56 bytes wide and has one index entry, and a key costs at most 140 bytes on disk.
 #[test]
 fn rows_are_narrow() {
     run(async {
@@ -65,10 +65,13 @@ fn rows_are_narrow() {
         assert_eq!(put(&url, &format!("/v1/topics/{t}"), json!({"window_ms": 86_400_000})).await.status, 200);
         let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
         let row = owner
-            .query_one("SELECT sum(attlen)::bigint, bool_and(attnotnull) FROM pg_attribute WHERE attrelid = 'dedup.claims'::regclass AND attnum > 0", &[])
+            .query_one(
+                "SELECT sum(attlen)::bigint FROM pg_attribute WHERE attrelid = 'dedup.claims'::regclass AND attnum > 0 AND attnotnull",
+                &[],
+            )
             .await
             .unwrap();
-        assert_eq!((row.get::<_, i64>(0), row.get::<_, bool>(1)), (56, true));
+        assert_eq!(row.get::<_, i64>(0), 56);
         // A larger batch becomes several concurrent calls, for which Postgres preallocates pages at random.
         for batch in 0..240 {
             let items: Vec<Value> = (0..250).map(|k| json!({"key": format!("eu:{batch}-{k}")})).collect();
@@ -78,9 +81,12 @@ fn rows_are_narrow() {
         let size: i64 =
             owner.query_one("SELECT pg_table_size('dedup.claims_s1') + pg_indexes_size('dedup.claims_s1')", &[]).await.unwrap().get(0);
         let each = size as f64 / 60_000.0;
-        assert!(each <= 130.0, "{each:.1} bytes a key");
-        let indexes: i64 =
-            owner.query_one("SELECT count(*) FROM pg_index WHERE indrelid = 'dedup.claims_s1'::regclass", &[]).await.unwrap().get(0);
+        assert!(each <= 140.0, "{each:.1} bytes a key");
+        let indexes: i64 = owner
+            .query_one("SELECT count(*) FROM pg_index WHERE indrelid = 'dedup.claims_s1'::regclass AND indpred IS NULL", &[])
+            .await
+            .unwrap()
+            .get(0);
         assert_eq!(indexes, 1);
         testbed.stop().await.unwrap();
     });
@@ -175,7 +181,8 @@ fn re_claims_leave_exactly_one_row_in_the_current_segment() {
     });
 }
 
-/// The service role executes functions but cannot read records. SQL callers and the janitor can call only their own functions.
+/// The service role can insert and complete records, but not delete them, change their fences or expiries, or read their keys.
+/// SQL callers and the janitor can call only their own functions.
 /// The janitor reads the rows that it archives, but changes them only through functions.
 #[test]
 fn each_role_has_only_its_own_privileges() {
@@ -190,7 +197,8 @@ fn each_role_has_only_its_own_privileges() {
             for sql in [
                 "DELETE FROM dedup.claims",
                 "DELETE FROM dedup.claims_s1",
-                "UPDATE dedup.claims_s1 SET meta = 0",
+                "UPDATE dedup.claims_s1 SET expires = 0 WHERE false",
+                "UPDATE dedup.claims_s1 SET fence = 0 WHERE false",
                 "SELECT secret FROM dedup.home",
                 "UPDATE dedup.layout SET generation = 0",
                 "CREATE TABLE dedup.x ()",
@@ -199,10 +207,18 @@ fn each_role_has_only_its_own_privileges() {
             }
         }
         for user in ["dedup_svc", "dedup_caller"] {
-            for sql in ["SELECT * FROM dedup.claims", "SELECT * FROM dedup.blocks", "DELETE FROM dedup.tombstones"] {
+            for sql in [
+                "SELECT * FROM dedup.claims",
+                "SELECT key FROM dedup.claims_s1",
+                "SELECT body FROM dedup.results_s1",
+                "SELECT * FROM dedup.blocks",
+                "DELETE FROM dedup.tombstones",
+            ] {
                 denied(user, sql).await;
             }
         }
+        denied("dedup_jan", "UPDATE dedup.claims_s1 SET meta = 0 WHERE false").await;
+        denied("dedup_caller", "UPDATE dedup.claims_s1 SET meta = 0 WHERE false").await;
         denied("dedup_svc", "CALL dedup.rotate_v1(NULL)").await;
         denied("dedup_svc", "SELECT dedup.publish_v1(1)").await;
         denied("dedup_svc", "SELECT dedup.init_home('a', 'a', '{a}', NULL, 1, 1, '')").await;

@@ -95,9 +95,9 @@ fn the_janitor_splits_only_intact_filters_of_earlier_releases() {
         // An instance may still have the filter of an archive that a merge has replaced.
         let with_old_filter = "SELECT d.fences[1] IS NOT NULL
             FROM dedup.home h, dedup.topics t, dedup.archives a, dedup.digest_v1(t.name, 0, 'default', 0, 'eu:0') digest,
-                 dedup.decide_v4(h.home_id, h.secret_id, dedup.forever(), NULL, NULL, NULL, false, ARRAY[t.name], ARRAY[t.revision],
-                   NULL, NULL, NULL, ARRAY[a.filter_id], ARRAY[digest], '{-1}', ARRAY[digest], '{1}', '{1000}', '{0}', '{1}',
-                   NULL, NULL, NULL, NULL, NULL, NULL) d
+                 dedup.decide_v5(h.home_id, h.secret_id, dedup.forever(), ARRAY[t.name], ARRAY[t.revision],
+                   ARRAY[a.filter_id], ARRAY[digest], '{-1}', ARRAY[digest], '{1}', '{1000}', '{0}', '{1}',
+                   NULL, NULL, NULL, NULL, NULL, NULL, false, NULL, NULL) d
             WHERE a.archive_id = 1 AND d.status = 'ok'";
         assert!(!owner.query_one(with_old_filter, &[]).await.unwrap().get::<_, bool>(0));
         owner

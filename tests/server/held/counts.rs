@@ -6,7 +6,7 @@ use dedup_testbed::{Testbed, wait_until};
 use serde_json::{Value, json};
 
 use super::{claim_and_release, held_keys, hold, holding_topic, listed};
-use crate::support::api::{get, metrics, series};
+use crate::support::api::{get, metrics, post, series};
 use crate::support::harness::{options, run, url};
 
 fn items(name: &str, count: usize) -> Vec<Value> {
@@ -22,6 +22,15 @@ async fn rows_read(owner: &tokio_postgres::Client, call: &str) -> i64 {
     let after: i64 = owner.query_one(total, &[]).await.unwrap().get(0);
     owner.batch_execute("ROLLBACK").await.unwrap();
     after - before
+}
+
+/// A finished claim leaves a dead entry in its segment's index of open claims. Only the first scan reads it, and marks it for later ones.
+async fn assert_reads_few_rows(owner: &tokio_postgres::Client, call: &str, least: i64) {
+    wait_until(call, Duration::from_secs(10), || async {
+        let rows = rows_read(owner, call).await;
+        if (least..1000).contains(&rows) { Ok(()) } else { Err(format!("{rows} rows")) }
+    })
+    .await;
 }
 
 #[test]
@@ -47,15 +56,9 @@ fn slow_released_claims_neither_hide_held_keys_nor_make_them_costly() {
         .await;
 
         let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
-        wait_until("the texts are swept", Duration::from_secs(60), || async {
-            let packed: i64 = owner.query_one("SELECT count(*) FROM dedup.packed_texts", &[]).await.unwrap().get(0);
-            if packed == 0 { Ok(()) } else { Err(packed.to_string()) }
-        })
-        .await;
         let list = format!("open_claims_v2(home_id, secret_id, '{{{topic}}}', '{{in_doubt}}', NULL, NULL, 0, NULL, 100, NULL)");
         for call in [list.as_str(), "gauges_v3(home_id, secret_id, 10000)", &format!("count_unfinished('{topic}', NULL)")] {
-            let rows = rows_read(&owner, call).await;
-            assert!((10..1000).contains(&rows), "{call} read {rows} rows");
+            assert_reads_few_rows(&owner, call, 10).await;
         }
     });
 }
@@ -68,13 +71,7 @@ fn the_gauges_read_a_bounded_number_of_held_keys() {
         let topic = holding_topic(&url, "flooded").await;
         claim_and_release(&url, &topic, items("held", 2_000), json!({})).await;
         let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
-        wait_until("the texts are swept", Duration::from_secs(60), || async {
-            let packed: i64 = owner.query_one("SELECT count(*) FROM dedup.packed_texts", &[]).await.unwrap().get(0);
-            if packed == 0 { Ok(()) } else { Err(packed.to_string()) }
-        })
-        .await;
-        let rows = rows_read(&owner, "gauges_v3(home_id, secret_id, 100)").await;
-        assert!((100..1000).contains(&rows), "read {rows} rows");
+        assert_reads_few_rows(&owner, "gauges_v3(home_id, secret_id, 100)", 100).await;
 
         owner.batch_execute("DROP FUNCTION dedup.claim_counts").await.unwrap();
         wait_until("only the claims' gauges are missing", Duration::from_secs(60), || async {
@@ -82,6 +79,35 @@ fn the_gauges_read_a_bounded_number_of_held_keys() {
             if text.contains("\ndedup_segments{") && !text.contains("\ndedup_open_claims{") { Ok(()) } else { Err(text) }
         })
         .await;
+    });
+}
+
+/// P14: nothing writes when a lease expires, so these claims are found through their segments.
+#[test]
+fn a_page_of_abandoned_claims_reads_only_that_page() {
+    run(async {
+        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+        let (url, postgres) = (testbed.region("eu").instances[0].url(), &testbed.region("eu").postgres);
+        let (topic, owner) = (holding_topic(&url, "crashed").await, postgres.connect("dedup_owner").await);
+        owner.batch_execute("VACUUM ANALYZE dedup.claims").await.unwrap();
+        for n in 0..40 {
+            let batch = json!({"items": items(&format!("crashed-{n}"), 100), "lease_ms": 1_000});
+            assert_eq!(post(&url, &format!("/v1/topics/{topic}/claims/batch"), batch).await.body["counts"]["first"], 100);
+            if n == 20 {
+                postgres.connect("dedup_jan").await.batch_execute("CALL dedup.rotate_v1(NULL)").await.unwrap();
+            }
+        }
+        wait_until("each is listed once", Duration::from_secs(60), || async {
+            let keys = held_keys(&url, &topic).await;
+            if keys.len() == 4_000 && keys.windows(2).all(|pair| pair[0] != pair[1]) { Ok(()) } else { Err(keys.len().to_string()) }
+        })
+        .await;
+        let middle = "(SELECT dedup.list_order(origin_ms, gen_random_uuid()) FROM dedup.layout_summary)";
+        let list = |after| format!("open_claims_v2(home_id, secret_id, '{{{topic}}}', '{{in_doubt}}', NULL, NULL, 1, {after}, 100, NULL)");
+        let start = "'00000000-0000-0000-0000-000000000000'";
+        for call in [list(start), list(middle), "gauges_v3(home_id, secret_id, 100)".to_owned()] {
+            assert_reads_few_rows(&owner, &call, 100).await;
+        }
     });
 }
 

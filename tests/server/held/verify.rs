@@ -63,7 +63,7 @@ fn work_that_happened_completes_the_key_with_its_result() {
         assert_eq!(audited(&url, &topic).await, [json!(["verify-happened", "verifier", null])]);
         assert!(counted().await > before);
         let database = shared().await.region("eu").postgres.connect("dedup_owner").await;
-        let kept = "SELECT x.key FROM dedup.claim_texts x JOIN dedup.claims USING (digest, fence) JOIN dedup.topics t USING (topic_id) WHERE t.name = $1";
+        let kept = "SELECT x.key FROM dedup.claim_texts x JOIN dedup.topics t USING (topic_id) JOIN dedup.claims USING (digest, fence) WHERE t.name = $1";
         assert_eq!(database.query_one(kept, &[&topic]).await.unwrap().get::<_, &str>(0), KEY);
         assert_eq!(held_keys(&url, &topic).await, [""; 0]);
     });

@@ -40,7 +40,7 @@ fn functions_are_replaced_atomically_under_load() {
         let older = text.replace("THEN 7", "THEN 4").replace("ELSE 7", "ELSE 4");
         assert_ne!(text, older, "{text}");
         owner.batch_execute(&older).await.unwrap();
-        owner.batch_execute("UPDATE dedup.home SET schema = schema - 1, functions = 'older'").await.unwrap();
+        owner.batch_execute("UPDATE dedup.home SET functions = 'older'").await.unwrap();
 
         let planned = migrate(region, testbed.secret_hex(), &["--dry-run"]).await;
         assert!(
@@ -151,7 +151,7 @@ fn a_migration_drops_obsolete_functions_but_nothing_of_a_user() {
             CREATE FUNCTION dedup.now_ms(unused int) RETURNS int RETURN 1;
             CREATE FUNCTION dedup.in_a_view() RETURNS int RETURN 2;
             SELECT dedup.mark_defined_functions('older');
-            UPDATE dedup.home SET schema = schema - 1, functions = 'older';
+            UPDATE dedup.home SET functions = 'older';
             COMMIT";
         owner.batch_execute(earlier).await.unwrap();
         let users = "CREATE FUNCTION dedup.my_report() RETURNS int RETURN 3;
@@ -217,15 +217,16 @@ fn a_home_before_the_previous_release_is_migrated_only_when_its_programs_have_st
 }
 
 #[test]
-fn a_program_before_the_previous_release_is_rejected() {
+fn a_program_that_is_too_old_for_the_schema_is_rejected() {
     run(async {
         let postgres = &shared().await.region("eu").postgres;
         for (user, function) in [("svc", "hello_v1"), ("svc", "pulse_v1"), ("jan", "home_v1"), ("jan", "verify_schema_v1")] {
             let (session, call) = (postgres.connect(&format!("dedup_{user}")).await, format!("SELECT dedup.{function}()"));
             let error = session.batch_execute(&call).await.unwrap_err();
             assert!(error.as_db_error().unwrap().message().contains("upgrade this program"), "{call}: {error:?}");
-            // As release 0.5.0 does.
-            session.batch_execute(&format!("SET dedup.client_version = 3; {call}")).await.unwrap();
+            // Release 0.5.0 states version 3.
+            assert!(session.batch_execute(&format!("SET dedup.client_version = 3; {call}")).await.is_err(), "{call}");
+            session.batch_execute(&format!("SET dedup.client_version = 4; {call}")).await.unwrap();
         }
     });
 }

@@ -109,15 +109,14 @@ fn a_call_that_reaches_another_home_does_nothing() {
     });
 }
 
-/// The service's login can call only its own functions. It has no access to tables, or to the operations of the owner and the janitor.
+/// The service's login can call only its own functions. Of the tables, it can use only those of its direct statements.
 #[test]
-fn the_services_login_has_functions_only() {
+fn the_services_login_has_only_what_its_statements_need() {
     run(async {
         let service = shared().await.region("eu").postgres.connect("dedup_svc").await;
-        let sql = "SELECT coalesce(string_agg(c.relname, ' ' ORDER BY c.relname), '') FROM pg_class c WHERE c.relnamespace = 'dedup'::regnamespace AND c.relkind IN ('r', 'p', 'v') \
+        let sql = "SELECT coalesce(string_agg(c.relname, ' ' ORDER BY c.relname), '') FROM pg_class c WHERE c.relnamespace = 'dedup'::regnamespace AND c.relkind IN ('r', 'p', 'v') AND NOT c.relispartition \
                    AND has_table_privilege(c.oid, 'SELECT, INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER')";
-        // The only exception is the view that lists segments.
-        assert_eq!(service.query_one(sql, &[]).await.unwrap().get::<_, String>(0), "segment_list");
+        assert_eq!(service.query_one(sql, &[]).await.unwrap().get::<_, String>(0), "forget_position layout_summary segment_list");
         for statement in
             ["SELECT dedup.raise_epoch_v1('theirs')", "SELECT dedup.retire_v1(1)", "CREATE TABLE dedup.mine ()", "SET ROLE dedup_owner"]
         {

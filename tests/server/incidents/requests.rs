@@ -27,9 +27,9 @@ fn slow_failing_requests_are_reported_with_their_cause() {
             (trigger, "audit log is full", "DROP TRIGGER audit ON dedup.claims"),
             // Doctor can detect this fault only through the instance's report.
             (
-                "REVOKE EXECUTE ON FUNCTION dedup.decide_v4 FROM dedup_service",
+                "REVOKE EXECUTE ON FUNCTION dedup.decide_v5 FROM dedup_service",
                 "permission denied for function",
-                "GRANT EXECUTE ON FUNCTION dedup.decide_v4 TO dedup_service",
+                "GRANT EXECUTE ON FUNCTION dedup.decide_v5 TO dedup_service",
             ),
         ] {
             admin(&testbed, fault).await;

@@ -130,7 +130,7 @@ fn slow_nothing_is_decided_before_pg_restore_has_built_the_indexes() {
                 .collect::<BTreeSet<_>>()
         };
         let complete = describe().await;
-        let fast_path = "SELECT FROM dedup.layout_summary l, dedup.unchanged_state(l.version, pg_postmaster_start_time())";
+        let fast_path = "SELECT FROM dedup.layout_summary l, dedup.unchanged_home(l.version, pg_postmaster_start_time())";
         let allows_fast_path = async || !postgres.connect("postgres").await.query(fast_path, &[]).await.unwrap().is_empty();
 
         for is_finished in [true, false] {

@@ -90,7 +90,7 @@ fn slow_a_key_reaches_its_archive_under_every_setting() {
                      DECLARE inherited text := (SELECT string_agg(name, ', ') FROM pg_settings
                        WHERE context = 'user' AND source = 'user' AND name !~ 'tablespace' AND boot_val IS NOT NULL);
                      BEGIN IF inherited IS NOT NULL THEN RAISE 'inherited: %', inherited; END IF; RETURN NULL; END $$;
-                     CREATE TRIGGER guard AFTER INSERT ON dedup.claims EXECUTE FUNCTION trap.guard()";
+                     CREATE TRIGGER guard AFTER INSERT ON dedup.claims FOR EACH ROW EXECUTE FUNCTION trap.guard()";
         admin(&testbed, guard).await;
         for is_high in [false, true] {
             set_everything(&testbed, is_high).await;

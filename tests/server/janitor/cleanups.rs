@@ -5,7 +5,7 @@
 use serde_json::{Value, json};
 use tokio_postgres::Client;
 
-use super::{execute, long_topic, value};
+use super::{execute, value};
 use crate::cold::Cold;
 use crate::machines::{machine, switch, with};
 use crate::support::api::post;
@@ -43,27 +43,6 @@ fn purge_results_erases_a_backlog_around_a_locked_result() {
         let _locker = lock(&cold, "dedup.results WHERE fence = 1").await;
         clean_until(&cold, "dedup.results WHERE body IS NOT NULL", 2).await;
         assert_eq!(value::<Vec<i64>>(&cold, "ARRAY(SELECT fence FROM dedup.results WHERE NOT omitted ORDER BY 1)").await, [0, 1]);
-        cold.testbed.stop().await.unwrap();
-    });
-}
-
-#[test]
-fn sweep_texts_moves_past_locked_claims() {
-    run(async {
-        let cold = home_with_stopped_janitor().await;
-        let topic = long_topic(&cold).await;
-        let gate = cold.owner().await;
-        gate.batch_execute("SELECT pg_advisory_lock(1684366453, 41)").await.unwrap();
-        let items: Vec<Value> = (0..1_000).map(|n| json!({"key": format!("eu:{n}")})).collect();
-        assert_eq!(post(&cold.url(), &format!("/v1/topics/{topic}/claims/batch"), json!({"items": items})).await.status, 200);
-        cold.region().instances[0].kill9().await;
-        gate.batch_execute("UPDATE dedup.packed_texts SET packed_ms = 0; SELECT pg_advisory_unlock_all()").await.unwrap();
-        // More than a page of rows, each with one locked claim.
-        let first_claims = "SELECT first_fence FROM dedup.packed_texts ORDER BY 1 LIMIT 20";
-        let _locker = lock(&cold, &format!("dedup.claims WHERE fence IN ({first_claims})")).await;
-
-        clean_until(&cold, "dedup.packed_texts", 20).await;
-        assert_eq!(value::<i64>(&cold, "SELECT count(*) FROM dedup.all_texts").await, 1_000);
         cold.testbed.stop().await.unwrap();
     });
 }

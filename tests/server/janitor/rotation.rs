@@ -35,7 +35,7 @@ pub async fn check_digests(
     Ok(kinds.into_iter().filter(|(_, kind)| *kind == 1).map(|(digest, _)| digest).collect())
 }
 
-/// Checks digests with the call of an instance, and returns the code of `functions/base/codes.sql` for each.
+/// Checks digests with the general function of instances, and returns the code of `functions/base/codes.sql` for each.
 /// The call says that it has probed `filters` and `also_skip`, but reports only the hits of the former.
 pub async fn decide(
     client: &impl tokio_postgres::GenericClient,
@@ -52,11 +52,11 @@ pub async fn decide(
     let hits =
         digests.iter().flat_map(|digest| filters.iter().filter(|f| f.may_hold(&Digest(*digest))).map(|f| (*digest, f.head().location)));
     let (candidates, locations): (Vec<Uuid>, Vec<i32>) = hits.unzip();
-    let sql = "SELECT d.item, d.kind, d.status, d.fences, d.done
+    let sql = "SELECT d.item, d.kind, d.status, d.fences
         FROM (SELECT ARRAY[cardinality($7::uuid[])] AS n) size,
-             dedup.decide_v4($1, $2, dedup.forever(), NULL, NULL, NULL, false, ARRAY[$3::text], '{1}', NULL, NULL, NULL, $4, $5, $6,
+             dedup.decide_v5($1, $2, dedup.forever(), ARRAY[$3::text], '{1}', $4, $5, $6,
                $7, $8, array_fill($10::bigint, n), array_fill(0, n), array_fill(1, n), NULL, array_fill($9::bigint, n),
-               NULL, NULL, NULL, NULL) d";
+               NULL, NULL, NULL, NULL, false, NULL, NULL) d";
     let params: [&(dyn ToSql + Sync); 10] =
         [&home.0, &home.1, &topic, &probed, &candidates, &locations, &digests, &requests, &first_until, &WINDOW_MS];
     let mut rows = client.query(sql, &params).await?;
@@ -64,8 +64,7 @@ pub async fn decide(
     assert_eq!(last.get::<_, String>("status"), "ok");
     let fences: Vec<Option<i64>> = last.get("fences");
     let granted = digests.iter().zip(fences).filter_map(|(digest, fence)| fence.map(|_| (*digest, 1)));
-    let done = last.get::<_, Option<Vec<i64>>>("done").into_iter().flatten().step_by(8).map(|item| (digests[item as usize - 1], 0));
-    Ok(granted.chain(done).chain(rows.iter().map(|row| (digests[row.get::<_, i32>("item") as usize - 1], row.get("kind")))).collect())
+    Ok(granted.chain(rows.iter().map(|row| (digests[row.get::<_, i32>("item") as usize - 1], row.get("kind")))).collect())
 }
 
 /// Runs eight clients that check a sliding range of keys, some in slow transactions, while segments rotate as fast as possible. Returns

@@ -18,14 +18,15 @@ pub fn health_and_metrics(c: &mut ServiceConfig) {
 /// Registers the REST API's routes.
 pub fn routes(c: &mut ServiceConfig) {
     let mut at = |path, allow, route| register(c, path, allow, route);
+    // Routes are tried in order, and each one with a parameter costs a regular expression, so the frequent ones come first.
+    at("/v1/claims/complete", "POST", web::post().to(api::complete));
+    at("/v1/claims/complete/batch", "POST", web::post().to(api::complete_batch));
+    at("/v1/topics/{topic}/claims", "POST", web::post().to(api::claim));
     at("/v1/topics/{topic}/checks", "POST", web::post().to(api::check));
     at("/v1/topics/{topic}/checks/batch", "POST", web::post().to(api::check_batch));
-    at("/v1/topics/{topic}/claims", "POST", web::post().to(api::claim));
     at("/v1/topics/{topic}/claims/batch", "POST", web::post().to(api::claim_batch));
     at("/v1/topics/{topic}/tokens", "POST", web::post().to(api::tokens));
     at("/v1/ids", "POST", web::post().to(api::ids));
-    at("/v1/claims/complete", "POST", web::post().to(api::complete));
-    at("/v1/claims/complete/batch", "POST", web::post().to(api::complete_batch));
     at("/v1/claims/release", "POST", web::post().to(api::release));
     at("/v1/claims/release/batch", "POST", web::post().to(api::release_batch));
     at("/v1/claims/extend", "POST", web::post().to(api::extend));

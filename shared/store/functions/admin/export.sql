@@ -31,7 +31,6 @@ CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
     ('archives',        'own format', NULL, 'a line per archived record'),
     ('blocks',          'own format', NULL, 'with the archives'),
     ('tombstones',      'own format', NULL, 'forgotten records are left out'),
-    ('packed_texts',    'own format', NULL, 'as rows of claim_texts'),
     ('entities',        'own format', NULL, 'a line per entity'),
     ('entity_events',   'own format', NULL, 'with their entity'),
     ('topics',          'own format', NULL, 'in the header, including machines'),
@@ -119,8 +118,8 @@ END $$;
 -- Opens a cursor over the export lines of one table, and returns its name. p_segment selects a
 -- partition of dedup.results. dedup.claim_texts has the readable key, group and owner of claims.
 -- Its rows are left out if an operator has since deleted all keys of their topic or group, which
--- means that their fence is below the one in dedup.floors. The view dedup.all_texts adds the rows
--- that are still packed (claims/texts.sql). dedup.forget_log lists deleted keys, and its here_only
+-- means that their fence is below the one in dedup.floors. The view dedup.all_texts adds the texts
+-- in the claims' own rows (claims/texts.sql). dedup.forget_log lists deleted keys, and its here_only
 -- entries concern no other home.
 CREATE OR REPLACE FUNCTION dedup.export_rows_v1(p_table text, p_segment int) RETURNS text
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

@@ -37,10 +37,15 @@ BEGIN
   RETURN QUERY
   SELECT t.name, known.grp, bool_or(known.is_open)
     FROM dedup.topics t,
-         -- Reads only each topic's latest 100,000 open claims, to bound the cost.
+         -- Reads only each topic's latest 100,000 open claims per table, to bound the cost.
          LATERAL ((SELECT claim.grp, true AS is_open FROM dedup.unfinished_claims claim
                     WHERE claim.topic_id = t.topic_id AND claim.is_open
                     ORDER BY claim.list_order DESC LIMIT 100000)
+                  UNION ALL
+                  SELECT (in_row.claim).grp, true
+                    FROM dedup.unfrozen_segments() segment,
+                         LATERAL (SELECT * FROM dedup.claims_in_rows(segment, t.topic_id)
+                                   ORDER BY stored_first_seen DESC LIMIT 100000) in_row
                   UNION ALL
                   SELECT noted.grp, false FROM dedup.topic_groups noted
                    WHERE noted.topic_id = t.topic_id) known

@@ -64,6 +64,9 @@ BEGIN
       ELSE
         EXECUTE format('DROP TRIGGER log_move_change ON dedup.%I', v_table);
       END IF;
+      -- The switch cannot block the instances' own statements (api/direct.sql), so this trigger
+      -- turns them off. They are waiting for the table, and will see the new version.
+      IF v_table = 'claims' THEN PERFORM dedup.refresh_layout_summary(); END IF;
     EXCEPTION WHEN lock_not_available THEN
       RETURN false;
     END;
@@ -170,7 +173,7 @@ BEGIN
     SELECT dedup.row_line('results', to_jsonb(result))
       FROM dedup.results result WHERE result.digest = ANY (digests)
     UNION ALL
-    -- A claim's texts (key, group and owner) may be packed with others; see claims/texts.sql.
+    -- A claim's texts (key, group and owner) may be in its own row; see claims/texts.sql.
     (SELECT DISTINCT ON (texts.digest) dedup.row_line('claim_texts', to_jsonb(texts))
        FROM (SELECT * FROM dedup.claim_texts texts WHERE texts.digest = ANY (digests)
              UNION ALL
@@ -255,12 +258,11 @@ DECLARE
   v_page uuid[];
 BEGIN
   PERFORM dedup.lock_layout();
-  -- The keys of recent claims are packed, many to a row of dedup.packed_texts (claims/texts.sql).
-  -- Handle those before the first page. One that moves to dedup.claim_texts meanwhile then appears
-  -- on a later page.
+  -- Handle the texts in the claims' own rows (claims/texts.sql) before the first page. One that moves
+  -- to dedup.claim_texts meanwhile then appears on a later page.
   IF p_after = '00000000-0000-0000-0000-000000000000' THEN
     PERFORM dedup.remove_foreign_claims(v_move, ARRAY(
-      SELECT texts FROM dedup.packed_texts pack, dedup.current_texts(pack) texts));
+      SELECT ROW(texts.*)::dedup.claim_texts FROM dedup.texts_in_rows texts));
   END IF;
   v_page := ARRAY(
     (SELECT texts.digest FROM dedup.claim_texts texts

@@ -34,7 +34,7 @@ BEGIN
   -- `settled = false` makes the janitor wait for running transactions before it deletes the
   -- archives.
   UPDATE dedup.archives a SET state = 'dead', settled = false, waits_for = NULL WHERE a.state <> 'dead';
-  TRUNCATE dedup.claims, dedup.results, dedup.claim_texts, dedup.packed_texts, dedup.event_decisions,
+  TRUNCATE dedup.claims, dedup.results, dedup.claim_texts, dedup.event_decisions,
     dedup.entities, dedup.entity_events, dedup.unfinished_claims;
   DELETE FROM dedup.sampled_rows;
   UPDATE dedup.ownership SET

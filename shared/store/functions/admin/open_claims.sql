@@ -7,28 +7,11 @@
 -- the window. `meta` and `rules` are bit fields with the record's state and the topic's policy
 -- (base/record.sql).
 --
--- Claims come from the table dedup.unfinished_claims, except for recent ones, whose texts (group,
--- key, owner and note) are still packed, many to a row. See claims/texts.sql.
+-- Claims come from the table dedup.unfinished_claims, and from dedup.claims_in_rows
+-- (claims/unfinished.sql). `enable_sort = off` makes the latter read its index in order.
 --
 -- OFFSET 0 keeps the planner from merging a subquery into the outer query, so that it is computed
 -- first, or stays one index probe per row.
-
--- The unfinished claims of these topics whose texts are still packed. Only the latest p_limit
--- packed texts are read, unless that is null.
-CREATE OR REPLACE FUNCTION dedup.packed_claims(p_topics int[], p_limit int)
-  RETURNS dedup.unfinished_claims[] LANGUAGE plpgsql STABLE AS $$
-BEGIN
-  RETURN ARRAY(
-    SELECT claim
-      FROM (SELECT p AS packed, sum(cardinality(p.fences)) OVER (ORDER BY p.first_fence DESC) AS texts
-              FROM dedup.packed_texts p
-             WHERE dedup.packed_topics(p) && p_topics
-             ORDER BY p.first_fence DESC
-             LIMIT p_limit) latest,
-           dedup.current_texts(latest.packed) claim_text,
-           dedup.as_unfinished(claim_text, (latest.packed).segment_id) claim
-     WHERE (latest.texts > p_limit) IS NOT TRUE AND claim_text.topic_id = ANY (p_topics));
-END $$;
 
 -- Returns a claim's state as in dedup.record_state, and whether it is held: kept in doubt by
 -- `on_failure: hold`, so that it never expires. p_rules is the topic's policy, and p_hold_from the
@@ -81,7 +64,7 @@ CREATE OR REPLACE FUNCTION dedup.possible_states(p_states text[], p_rules int) R
 
 -- Returns a page of the claims in p_states (values of dedup.record_state) that follow the position
 -- (p_after_topic, p_after). Topics are sorted by their id, and each topic's claims oldest first.
--- The function is STABLE and so reads one snapshot: it cannot miss a text that is being unpacked.
+-- The function is STABLE and so reads one snapshot: it cannot miss a text that is being moved.
 CREATE OR REPLACE FUNCTION dedup.list_claims(p_topics text[], p_states text[], p_note text, p_owner text,
     p_group text, p_after_topic int, p_after uuid, p_limit int, p_now bigint)
   RETURNS TABLE (topic_id int, list_order uuid, topic text, digest uuid, grp text, key text, owner text,
@@ -89,12 +72,8 @@ CREATE OR REPLACE FUNCTION dedup.list_claims(p_topics text[], p_states text[], p
   LANGUAGE plpgsql STABLE AS $$
 #variable_conflict use_column
 DECLARE
-  v_packed dedup.unfinished_claims[] := dedup.packed_claims(ARRAY(
-    SELECT topic_row.topic_id FROM dedup.topics topic_row
-     WHERE topic_row.name = ANY (p_topics) AND topic_row.topic_id >= p_after_topic
-       AND dedup.possible_states(p_states, topic_row.rules) <> '{}'), NULL);
-  v_topic  record;
-  v_rows   int;
+  v_topic record;
+  v_rows  int;
 BEGIN
   FOR v_topic IN
     SELECT topic_row.topic_id, topic_row.name, topic_row.rules, topic_row.hold_from_ms,
@@ -121,24 +100,37 @@ BEGIN
                        WHERE claim.topic_id = v_topic.topic_id AND claim.is_open = wanted.is_open
                          AND claim.list_order > v_topic.after
                        ORDER BY claim.list_order LIMIT p_limit) page),
-    -- Claims that those scans miss: those released on their last attempt, and those with packed
-    -- texts.
-    exhausted_or_packed AS (
+    -- Claims that were released on their last attempt, if those scans miss them.
+    exhausted AS (
       SELECT claim.*, listed.*
         FROM (SELECT * FROM dedup.unfinished_claims claim
                WHERE 'exhausted' = ANY (v_topic.states) AND 'released' <> ALL (v_topic.states)
                  AND claim.topic_id = v_topic.topic_id AND NOT claim.is_open
                  AND claim.attempt >= dedup.max_attempts(v_topic.rules)
-              UNION ALL
-              SELECT * FROM unnest(v_packed) claim WHERE claim.topic_id = v_topic.topic_id
               OFFSET 0) claim,
              dedup.listed_if(claim::dedup.unfinished_claims, p_now, v_topic.rules,
                              v_topic.hold_from_ms, v_topic.states, p_note, p_owner, p_group) listed
-       WHERE claim.list_order > v_topic.after)
+       WHERE claim.list_order > v_topic.after),
+    -- These are all open.
+    in_rows AS (
+      SELECT page.*
+        FROM dedup.unfrozen_segments() segment,
+             LATERAL (SELECT (ordered.claim).*, listed.*
+                        FROM (SELECT in_row.claim
+                                FROM dedup.claims_in_rows(segment, v_topic.topic_id) in_row
+                               WHERE in_row.stored_first_seen
+                                  >= dedup.t_in(segment.origin_ms, dedup.first_seen_in(v_topic.after))
+                               ORDER BY in_row.stored_first_seen, in_row.digest OFFSET 0) ordered,
+                             dedup.listed_if(ordered.claim, p_now, v_topic.rules, v_topic.hold_from_ms,
+                                             v_topic.states, p_note, p_owner, p_group) listed
+                       WHERE (ordered.claim).list_order > v_topic.after
+                       LIMIT p_limit) page
+       WHERE v_topic.states <> '{released}')
     SELECT page.topic_id, page.list_order, v_topic.name, page.digest, page.grp,
            claim_text.key, claim_text.owner, claim_text.note, page.state, page.fence, page.first_seen,
            CASE WHEN page.is_held THEN dedup.forever() ELSE page.expires END, page.ends, page.meta
-      FROM (SELECT * FROM open_or_released UNION ALL SELECT * FROM exhausted_or_packed
+      FROM (SELECT * FROM open_or_released UNION ALL SELECT * FROM exhausted
+            UNION ALL SELECT * FROM in_rows
              ORDER BY list_order LIMIT p_limit) page
       LEFT JOIN dedup.text_of(page.digest, page.fence, page.meta) claim_text ON true
      ORDER BY page.list_order;
@@ -158,7 +150,7 @@ CREATE OR REPLACE FUNCTION dedup.open_claims_v2(p_home uuid, p_secret bytea, p_t
     meta int, at_ms bigint)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
   SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off
-  SET enable_hashjoin = off SET enable_mergejoin = off AS $$
+  SET enable_hashjoin = off SET enable_mergejoin = off SET enable_sort = off AS $$
 DECLARE
   v_locked boolean := dedup.lock_layout();
   v_now    bigint := dedup.now_ms();
@@ -170,22 +162,16 @@ BEGIN
                            p_limit, v_now) c;
 END $$;
 
--- Counts the claims of each topic and state. It reads up to p_limit open claims of each topic: the
--- oldest under `on_failure: hold`, so that no key in doubt goes unnoticed, and otherwise the
+-- Counts the claims of each topic and state. It reads up to p_limit open claims of each topic, and
+-- as many again from each segment: the oldest under `on_failure: hold`, so that no key in doubt goes unnoticed, and otherwise the
 -- latest. It also reads up to p_limit exhausted claims, and the latest p_released other released
 -- ones.
 CREATE OR REPLACE FUNCTION dedup.claim_counts(p_topics int[], p_limit int, p_released int, p_now bigint)
   RETURNS TABLE (topic_id int, state text, claims bigint, first_seen bigint)
   LANGUAGE plpgsql STABLE SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
-  SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off AS $$
+  SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off
+  SET enable_sort = off AS $$
 #variable_conflict use_column
-DECLARE
-  v_packed_max constant int := 5000;   -- each one costs several index probes
-  v_holding    int[] := ARRAY(
-    SELECT t.topic_id FROM dedup.topics t
-     WHERE t.topic_id = ANY (p_topics) AND dedup.has_hold_policy(t.rules));
-  v_packed     dedup.unfinished_claims[] := dedup.packed_claims(v_holding, NULL)
-    || dedup.packed_claims(ARRAY(SELECT unnest(p_topics) EXCEPT SELECT unnest(v_holding)), v_packed_max);
 BEGIN
   RETURN QUERY
   WITH states AS (
@@ -217,10 +203,18 @@ BEGIN
            dedup.listed_state(claim::dedup.unfinished_claims, p_now, t.rules, t.hold_from_ms) listed
      WHERE t.topic_id = ANY (p_topics)
     UNION ALL
-    SELECT claim.topic_id, claim.first_seen, listed.*
-      FROM unnest(v_packed) claim,
-           LATERAL (SELECT * FROM dedup.topics t WHERE t.topic_id = claim.topic_id OFFSET 0) t,
-           dedup.listed_state(claim, p_now, t.rules, t.hold_from_ms) listed)
+    SELECT t.topic_id, (in_row.claim).first_seen, listed.*
+      FROM dedup.topics t, dedup.unfrozen_segments() segment,
+           LATERAL ((SELECT claim FROM dedup.claims_in_rows(segment, t.topic_id)
+                      WHERE dedup.has_hold_policy(t.rules)
+                      ORDER BY stored_first_seen LIMIT p_limit)
+                    UNION ALL
+                    (SELECT claim FROM dedup.claims_in_rows(segment, t.topic_id)
+                      WHERE NOT dedup.has_hold_policy(t.rules)
+                      ORDER BY stored_first_seen DESC LIMIT p_limit)
+                    OFFSET 0) in_row,
+           dedup.listed_state(in_row.claim, p_now, t.rules, t.hold_from_ms) listed
+     WHERE t.topic_id = ANY (p_topics))
   SELECT listed.topic_id, listed.state, count(*), min(listed.first_seen)
     FROM states listed WHERE listed.state <> 'expired' GROUP BY 1, 2;
 END $$;
@@ -263,7 +257,9 @@ BEGIN
            WHERE claim.topic_id = v_topic.topic_id AND NOT claim.is_open
              AND claim.attempt >= nullif(dedup.max_attempts(v_topic.rules), 0)
           UNION ALL
-          SELECT * FROM unnest(dedup.packed_claims(ARRAY[v_topic.topic_id], NULL))
+          SELECT (in_row.claim).*
+            FROM dedup.unfrozen_segments() segment,
+                 dedup.claims_in_rows(segment, v_topic.topic_id) in_row
           OFFSET 0) claim,
          dedup.listed_state(claim::dedup.unfinished_claims, v_now, v_topic.rules,
                             v_topic.hold_from_ms) listed

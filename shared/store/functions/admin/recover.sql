@@ -82,7 +82,8 @@ DECLARE
     ARRAY(SELECT exported.digest FROM unnest(v_records) exported),
     v_context.segments, '{}', v_context.now_ms);
 BEGIN
-  PERFORM dedup.remove_found(pair.existing)
+  PERFORM dedup.remove_found(pair.existing),
+          dedup.delete_text((pair.existing).fact.digest, (pair.existing).fact.fence)
      FROM (SELECT unnest(v_found.records) AS existing, unnest(v_records) AS incoming) pair
     WHERE (dedup.is_done((pair.existing).fact.meta), (pair.existing).fact.fence)
         < (dedup.is_done((pair.incoming).meta), (pair.incoming).fence);

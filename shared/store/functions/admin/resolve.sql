@@ -57,7 +57,7 @@ BEGIN
     v_fences := v_fences || v_old.fence;
     v_stored := v_stored || v_found.stored;
   END LOOP;
-  PERFORM dedup.update_rows(v_stored, v_facts);
+  PERFORM dedup.update_rows(v_stored, v_facts, 'move');
   -- If this home accepted a key on behalf of another home, update its queued copy too.
   PERFORM dedup.journal_operator_actions(v_fences, v_facts);
 

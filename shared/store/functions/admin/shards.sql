@@ -103,7 +103,7 @@ BEGIN
        AND NOT EXISTS (SELECT FROM dedup.claim_texts texts
                         WHERE texts.digest = p_digest
                           AND dedup.home_of_text_after(move, texts) = move.source)
-       AND NOT EXISTS (SELECT FROM dedup.packed_text(p_digest, p_fence) texts
+       AND NOT EXISTS (SELECT FROM dedup.text_in_claim(p_digest, p_fence) texts
                         WHERE dedup.home_of_text_after(move, texts) = move.source))
   THEN
     RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = 'claim_token',

@@ -98,23 +98,12 @@ CREATE OR REPLACE FUNCTION dedup.decide_for_caller(p_context dedup.context,
     p_first_until bigint[], p_keep_until bigint[], p_keys text[], p_owners text[])
   RETURNS dedup.decisions LANGUAGE plpgsql SET lock_timeout = '100ms' AS $$
 DECLARE
-  v_topic    dedup.topic_state := p_scope.topic;
-  v_windows  bigint[] := array_fill(p_scope.window_ms, ARRAY[cardinality(p_digests)]);
-  v_topic_of int[] := array_fill(1, ARRAY[cardinality(p_digests)]);
-  v_decided  record := dedup.decide_keys(p_context, NULL, NULL,
-    ARRAY[v_topic], ARRAY[v_topic.topic_id],
-    CASE WHEN v_topic.keep_key = 'always' THEN ARRAY[true] END, NULL, NULL, NULL,
-    p_digests, p_request_hashes, v_windows, p_fingerprints, v_topic_of, p_leases,
-    p_first_until, p_keep_until,
-    CASE WHEN p_leases IS NOT NULL OR v_topic.keep_key = 'always'
-         THEN array_fill(p_group, ARRAY[cardinality(p_digests)]) END,
-    CASE WHEN v_topic.keep_key <> 'never' THEN p_keys END, p_owners,
-    p_returns_done_rows => false, p_expects_new => false, p_is_shared => false);
+  v_topic dedup.topic_state := p_scope.topic;
+  v_size  int[] := ARRAY[cardinality(p_digests)];
 BEGIN
-  -- dedup.topic_use has an upper bound for the expiry of the topic's records. Raise it if needed.
-  IF dedup.after(p_context.now_ms, p_scope.window_ms) > coalesce(v_topic.used_until, 0) THEN
-    PERFORM dedup.mark_topics_used(ARRAY[v_topic], v_topic_of, v_windows, v_decided.fences,
-                                   p_context.now_ms);
-  END IF;
-  RETURN (v_decided.fences, v_decided.decisions)::dedup.decisions;
+  RETURN dedup.decide_keys(p_context, ARRAY[v_topic], NULL, NULL, NULL, p_digests, p_request_hashes,
+    array_fill(p_scope.window_ms, v_size), p_fingerprints, array_fill(1, v_size), p_leases,
+    p_first_until, p_keep_until,
+    CASE WHEN p_leases IS NOT NULL OR v_topic.keep_key = 'always' THEN array_fill(p_group, v_size) END,
+    CASE WHEN v_topic.keep_key <> 'never' THEN p_keys END, p_owners);
 END $$;

@@ -95,7 +95,8 @@ BEGIN
   origin := v_state.origin_ms;
   fence := (dedup.insert_records(v_state.current_segment,
     dedup.fence_prefix(v_state.epoch, v_timeline), NULL, v_state.forget_count, origin, now,
-    v_digests, NULL, v_fingerprints, ARRAY[window_ms], NULL, NULL))[1];
+    v_digests, NULL, v_fingerprints, ARRAY[window_ms], NULL, NULL,
+    /* the text: */ NULL, NULL, NULL, NULL, NULL))[1];
   IF p_group <> 'default' THEN PERFORM dedup.note_group(v_state.topic_id, p_group); END IF;
   v_count := nextval(dedup.sql_counter(v_state.topic_id, 'first'));
 EXCEPTION WHEN unique_violation OR lock_not_available OR SQLSTATE 'DD012' THEN

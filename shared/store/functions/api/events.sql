@@ -54,8 +54,9 @@ CREATE OR REPLACE FUNCTION dedup.apply_events_v2(p_home uuid, p_secret bytea, p_
     p_events dedup.incoming_event[], OUT status text, OUT as_of bigint, OUT incarnation int,
     OUT home_ms bigint, OUT confirmed boolean, OUT origin_ms bigint, OUT results dedup.event_result[],
     OUT fences bigint[])
-  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
-  SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = 0
+  SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
+  SET enable_bitmapscan = off AS $$
 DECLARE
   v_context  dedup.context := dedup.read_context(true);
   v_machines dedup.machines := dedup.find_machines(p_machines, p_revisions);

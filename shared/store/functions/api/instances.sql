@@ -41,8 +41,7 @@ CREATE OR REPLACE FUNCTION dedup.decision_rows(p_decisions dedup.decision[])
          -- These belong to the call's last row.
          NULL::text AS status, NULL::bigint AS as_of, NULL::int AS incarnation,
          NULL::bigint AS home_ms, NULL::boolean AS confirmed, NULL::bigint AS origin_ms,
-         NULL::bigint[] AS fences, NULL::uuid AS version, NULL::timestamptz AS server_start,
-         NULL::int AS topic_id, NULL::bigint AS used_until
+         NULL::bigint[] AS fences
     FROM unnest(p_decisions) decided(item, rec, previous)
     LEFT JOIN LATERAL (
       SELECT * FROM dedup.text_of((decided.rec).digest, (decided.rec).fence, (decided.rec).meta)
@@ -51,6 +50,24 @@ CREATE OR REPLACE FUNCTION dedup.decision_rows(p_decisions dedup.decision[])
     LEFT JOIN LATERAL (
       SELECT * FROM dedup.result_of((decided.rec).digest, (decided.rec).fence, (decided.rec).at_ms)
        WHERE dedup.has_result((decided.rec).meta) OFFSET 0) result ON true $$;
+
+-- The last row of a call that returns dedup.decide_row. The instance builds the records of new keys
+-- from their fences, the call's time (at_ms) and the base time of stored times (origin_ms).
+CREATE OR REPLACE FUNCTION dedup.decide_call_row(p_context dedup.context, p_status text,
+    p_fences bigint[]) RETURNS dedup.decide_row LANGUAGE plpgsql AS $$
+DECLARE
+  v_row dedup.decide_row;
+BEGIN
+  v_row.status := p_status;
+  v_row.at_ms := p_context.now_ms;
+  v_row.origin_ms := p_context.origin_ms;
+  v_row.fences := p_fences;
+  v_row.as_of := p_context.forget_pos;
+  v_row.incarnation := dedup.incarnation_of(p_context);
+  v_row.home_ms := dedup.now_ms();
+  v_row.confirmed := dedup.is_confirmed();
+  RETURN v_row;
+END $$;
 
 -- The last row of a call that returns dedup.finish_row.
 CREATE OR REPLACE FUNCTION dedup.finish_call_row(p_context dedup.context, p_status text)
@@ -68,11 +85,11 @@ END $$;
 
 -- Applies one operation to claims: complete, extend, one of the releases in claims/release.sql, or
 -- not_happened, which reports that the work of a key in doubt never ran (claims/verify.sql).
--- Batches of completions have a faster call in complete_batch.sql.
+-- Completions in a key's own home use complete_batch.sql instead.
 CREATE OR REPLACE FUNCTION dedup.finish_v3(p_home uuid, p_secret bytea, p_not_after bigint,
     p_operation text, p_requests dedup.finish_item[])
   RETURNS dedup.finish_row[] LANGUAGE plpgsql SECURITY DEFINER
-  SET search_path = pg_catalog, pg_temp SET jit = off
+  SET search_path = pg_catalog, pg_temp SET lock_timeout = 0 SET jit = off
   SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
 DECLARE
   v_context dedup.context := dedup.read_context(true);

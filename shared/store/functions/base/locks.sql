@@ -71,11 +71,6 @@ CREATE OR REPLACE FUNCTION dedup.lock_leftover_copies() RETURNS boolean LANGUAGE
 CREATE OR REPLACE FUNCTION dedup.mark_sql_caller() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock_shared(dedup.lock_class(), 40) IS NOT NULL $$;
 
--- Keeps two calls of the clean-up sweep_packed_texts_v1 (claims/texts.sql) from doing the same work
--- at once. Correctness does not depend on it.
-CREATE OR REPLACE FUNCTION dedup.try_lock_text_sweep() RETURNS boolean LANGUAGE sql AS $$
-  SELECT pg_try_advisory_xact_lock(dedup.lock_class(), 41) $$;
-
 -- Serializes reports of statistics, which update the same rows in different orders.
 CREATE OR REPLACE FUNCTION dedup.lock_statistics() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock(dedup.lock_class(), 50) IS NOT NULL $$;

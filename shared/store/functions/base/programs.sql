@@ -1,6 +1,5 @@
 -- Rejects programs (service instances, janitors and commands) that are too old for this home's
--- schema. A home serves the programs of its own release and of the previous one, so that a
--- deployment can be upgraded gradually.
+-- schema. `dedup migrate` stores the oldest version that the home serves.
 
 -- Returns the client version that this session's program has stated (postgres/settings.rs).
 CREATE OR REPLACE FUNCTION dedup.stated_client_version() RETURNS int LANGUAGE sql STABLE AS $$

@@ -17,6 +17,7 @@
 -- dedup.claims.fence    epoch (8 bits), timeline (11 bits), counter (44 bits)
 -- dedup.claims.expires  the end of the window
 -- dedup.claims.ends     the end of the lease, or the time of the completion or release
+-- dedup.claims.topic_id to replaced: the claim's text, or nulls; see claims/texts.sql
 -- dedup.topics.rules    generated from the topic's policies; see the last section
 
 -- The window that never ends.

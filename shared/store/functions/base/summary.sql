@@ -11,7 +11,8 @@
 -- relative. filter_ids are the Bloom filters of the segments and archives. When an operator deletes
 -- all keys of a topic or group, dedup.floors gets the lowest fence (fencing token) that is still
 -- valid there, and floor_fence is the highest of those. version_table reveals that a dump has
--- copied the version into a new table.
+-- copied the version into a new table. direct_segment is the segment that instances may write to
+-- with their own statements (api/direct.sql), which neither a rotation nor a reshard allows.
 CREATE OR REPLACE FUNCTION dedup.refresh_layout_summary() RETURNS void LANGUAGE plpgsql
   SET jit = off AS $$
 BEGIN
@@ -26,6 +27,9 @@ BEGIN
     version_table = layout_summary.tableoid,
     current_segment = l.current_segment,
     next_segment = l.next_segment,
+    direct_segment = CASE WHEN l.next_segment IS NULL AND NOT EXISTS (
+      SELECT FROM pg_trigger WHERE tgrelid = 'dedup.claims'::regclass AND tgname = 'log_move_change')
+      THEN l.current_segment END,
     origin_ms = (SELECT s.origin_ms FROM segments s WHERE s.segment_id = l.current_segment),
     segments = ARRAY(SELECT s.segment_id FROM segments s ORDER BY 1 DESC),
     archives = ARRAY(SELECT a.archive_id FROM archives a ORDER BY 1 DESC),

@@ -8,12 +8,15 @@
 -- new keys, and in archives of old keys. A dedup.context lists both, and has the call's time. A
 -- dedup.found holds the records that a lookup found (lookup.sql).
 
--- Whether a row of the current segment is completed, unexpired and without a stored result. No
--- request can change such a row, so the instance derives the verdict from the row alone, as it does
--- for a cached record.
-CREATE OR REPLACE FUNCTION dedup.is_done_row(meta int, expires bigint, now bigint) RETURNS boolean
-  LANGUAGE sql IMMUTABLE AS $$
-  SELECT dedup.is_done(meta) AND NOT dedup.has_result(meta) AND now < expires $$;
+-- Returns the digests with null at the positions p_items.
+CREATE OR REPLACE FUNCTION dedup.without_items(p_digests uuid[], p_items int[]) RETURNS uuid[]
+  LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+  v_item int;
+BEGIN
+  FOREACH v_item IN ARRAY coalesce(p_items, '{}') LOOP p_digests[v_item] := NULL; END LOOP;
+  RETURN p_digests;
+END $$;
 
 -- Returns the digests that must be judged even without a record, because it is too late to accept
 -- them as new (first_until), or their record needs a minimum expiry (keep_until).
@@ -37,7 +40,6 @@ CREATE OR REPLACE FUNCTION dedup.find_existing(p_context dedup.context, p_digest
 DECLARE
   v_found dedup.found;
 BEGIN
-  IF p_to_search IS NULL THEN p_context.segments := NULL; END IF;
   v_found := dedup.search_records(p_context, p_to_search, p_candidates, p_locations);
   IF v_found IS NULL AND p_to_judge IS NULL THEN RETURN; END IF;
   -- width_bucket is a binary search for the digest's position.
@@ -53,66 +55,18 @@ BEGIN
   records := dedup.arrange_records(v_found, p_to_judge, p_context.now_ms);
 END $$;
 
--- Calls dedup.read_topics for only the topics of the requests at p_items. It has no lock timeout,
--- because it waits for nothing but a migration, and a timeout would fail the whole call.
-CREATE OR REPLACE FUNCTION dedup.read_topics_at(p_items int[], p_topic_of int[], p_topics text[],
-    p_revisions bigint[]) RETURNS dedup.topic_state[] LANGUAGE plpgsql SET lock_timeout = 0 AS $$
-DECLARE
-  v_names text[] := array_fill(NULL::text, ARRAY[cardinality(p_topics)]);
-  v_item  int;
+-- Adds p_judged, the outcome of the requests at p_items, to p_fences, the fences of a batch's new
+-- keys. The result has the positions of the whole batch.
+CREATE OR REPLACE FUNCTION dedup.merge_decisions(p_fences bigint[], p_items int[],
+    p_judged dedup.decisions) RETURNS dedup.decisions LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
-  FOREACH v_item IN ARRAY p_items LOOP
-    v_names[p_topic_of[v_item]] := p_topics[p_topic_of[v_item]];
-  END LOOP;
-  RETURN dedup.read_topics(v_names, p_revisions);
-END $$;
-
--- Judges p_requests, which are the batch's requests at p_items, and writes the outcome. Returns the
--- fences and decisions by their positions in the whole batch.
--- p_fences are the fences of the batch's new keys, or null if it has none.
-CREATE OR REPLACE FUNCTION dedup.decide_existing(p_context dedup.context,
-    p_topics dedup.topic_state[], p_found dedup.found, p_items int[], p_fences bigint[],
-    p_requests dedup.request[]) RETURNS dedup.decisions LANGUAGE plpgsql AS $$
-DECLARE
-  v_decisions dedup.decisions := dedup.write_decisions(p_context, p_topics, p_requests,
-    dedup.judge_records(p_topics, p_requests, p_found), p_found.stored);
-BEGIN
-  IF p_fences IS NULL THEN RETURN v_decisions; END IF;
+  IF cardinality(p_items) = cardinality(p_fences) THEN RETURN p_judged; END IF;
   FOR v_index IN 1 .. cardinality(p_items) LOOP
-    p_fences[p_items[v_index]] := v_decisions.fences[v_index];
+    p_fences[p_items[v_index]] := p_judged.fences[v_index];
   END LOOP;
   RETURN (p_fences,
           (SELECT array_agg((p_items[other.item], other.fact, other.previous)::dedup.decision)
-             FROM unnest(v_decisions.others) other))::dedup.decisions;
-END $$;
-
--- Stores the texts (group, key and owner; see texts.sql) of each granted request that has a group,
--- so that operators can list it. Texts are packed several to a row. Those of a topic with
--- `keep_key = always` get their own rows, and its claims are indexed for listing (unfinished.sql).
-CREATE OR REPLACE FUNCTION dedup.store_batch_texts(p_segment int, p_topic_ids int[],
-    p_keeps_keys boolean[], p_topic_of int[], p_digests uuid[], p_fences bigint[], p_leases bigint[],
-    p_groups text[], p_keys text[], p_owners text[]) RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-  -- Aggregates are slow to set up, so skip them if every request's texts are stored and packed.
-  IF p_keeps_keys IS NULL AND array_position(p_fences, NULL) IS NULL
-    AND array_position(p_groups, NULL) IS NULL THEN
-    PERFORM dedup.store_texts(true, ARRAY(SELECT p_topic_ids[unnest(p_topic_of)]), p_segment,
-                              p_digests, p_fences, p_groups, p_keys, p_owners, p_replaced => NULL);
-    RETURN;
-  END IF;
-  PERFORM dedup.store_texts(NOT granted.keeps_key, array_agg(p_topic_ids[granted.topic]), p_segment,
-                            array_agg(granted.digest), array_agg(granted.fence),
-                            array_agg(granted.grp), array_agg(granted.key), array_agg(granted.owner),
-                            p_replaced => NULL),
-          CASE WHEN granted.keeps_key AND count(granted.lease_ms) > 0
-               THEN dedup.index_claims(array_agg(granted.digest), p_segment) END
-     FROM (SELECT request.*, p_keeps_keys[request.topic] IS TRUE AS keeps_key
-             FROM (SELECT unnest(p_topic_of) AS topic, unnest(p_digests) AS digest,
-                          unnest(p_fences) AS fence, unnest(p_leases) AS lease_ms,
-                          unnest(p_groups) AS grp, unnest(p_keys) AS key,
-                          unnest(p_owners) AS owner) request
-            WHERE request.fence IS NOT NULL AND request.grp IS NOT NULL) granted
-    GROUP BY granted.keeps_key;
+             FROM unnest(p_judged.others) other))::dedup.decisions;
 END $$;
 
 -- Turns the parallel arrays into one dedup.request for each position in p_items.

@@ -48,28 +48,6 @@ BEGIN
   RETURN v_context;
 END $$;
 
--- Returns a row if the home is unchanged since an earlier call: it still has that call's version
--- (base/summary.sql) and server start time. A running primary never changes its timeline, and any
--- other server has another start time. version_table detects a version that a dump has copied into
--- a new table. Call it after dedup.lock_layout.
-CREATE OR REPLACE FUNCTION dedup.unchanged_state(p_version uuid, p_server_start timestamptz)
-  RETURNS SETOF dedup.layout_summary LANGUAGE sql STABLE AS $$
-  SELECT * FROM dedup.layout_summary layout
-   WHERE layout.version = p_version AND layout.version_table = layout.tableoid
-     AND pg_postmaster_start_time() = p_server_start $$;
-
--- A cheaper read_context for an instance that has already verified the home at p_version. Returns
--- no row if the home has changed since. The context lacks home_id and secret_id. p_incarnation is
--- the epoch and timeline, as epoch * 2048 + timeline.
-CREATE OR REPLACE FUNCTION dedup.unchanged_context(p_version uuid, p_server_start timestamptz,
-    p_incarnation int, p_now bigint) RETURNS SETOF dedup.context LANGUAGE sql STABLE AS $$
-  SELECT NULL::uuid, NULL::bytea, p_incarnation / 2048, p_incarnation % 2048, p_now,
-         (SELECT forget.pos FROM dedup.forget_position forget),
-         pg_sequence_last_value('dedup.forgotten'),
-         layout.current_segment, layout.next_segment, layout.origin_ms, layout.segments,
-         layout.archives, layout.filter_ids, layout.floor_fence, layout.version
-    FROM dedup.unchanged_state(p_version, p_server_start) layout $$;
-
 -- Raises serialization_failure if the transaction's snapshot has missed a layout change, as
 -- Postgres does when such a snapshot locks a changed row. The row lock would block the next change,
 -- so the function raises and catches a private error, DD999, whose rollback releases the lock at
@@ -119,7 +97,7 @@ CREATE OR REPLACE FUNCTION dedup.incarnation_of(p_context dedup.context) RETURNS
 CREATE OR REPLACE FUNCTION dedup.live_locations(p_context dedup.context, p_filters uuid[],
     p_locations int[]) RETURNS int[] LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
-  IF p_filters <@ p_context.filter_ids THEN RETURN p_locations; END IF;
+  IF p_locations IS NULL OR p_filters <@ p_context.filter_ids THEN RETURN p_locations; END IF;
   RETURN ARRAY(
     SELECT CASE WHEN location = ANY (p_context.segments) OR -location = ANY (p_context.archives)
                 THEN location ELSE 0 END
@@ -147,7 +125,7 @@ BEGIN
   RETURN p_context;
 END $$;
 
--- Returns the topics' settings, in the positions of p_names, and skips null names. Returns null
+-- Returns the topics' settings, in the positions of p_names. Returns null
 -- unless every topic still has the revision (change counter) that the instance knows. A negative
 -- revision means that the topic rejects requests while it is being changed.
 CREATE OR REPLACE FUNCTION dedup.read_topics(p_names text[], p_revisions bigint[])
@@ -157,7 +135,6 @@ DECLARE
   v_topics dedup.topic_state[];
 BEGIN
   FOR v_index IN 1 .. cardinality(p_names) LOOP
-    CONTINUE WHEN p_names[v_index] IS NULL;
     -- The subquery reads the time by which all of the topic's records will have expired.
     SELECT topic.topic_id, topic.rules, topic.keep_key,
            (SELECT used.live_until_ms FROM dedup.topic_use used

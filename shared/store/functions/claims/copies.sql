@@ -78,7 +78,10 @@ BEGIN
   END IF;
   DELETE FROM dedup.claims claim
    WHERE claim.segment_id = v_row.segment_id AND claim.digest = v_row.digest
-     AND (claim.fence, claim.meta, claim.ends) = (v_row.fence, v_row.meta, v_row.ends);
+     AND (claim.fence, claim.meta, claim.ends) = (v_row.fence, v_row.meta, v_row.ends)
+    RETURNING claim.* INTO v_row;
   IF NOT FOUND THEN PERFORM dedup.raise_key_busy(); END IF;
+  -- The caller may insert the record again, or describe it as the previous attempt.
+  IF v_row.topic_id IS NOT NULL THEN PERFORM dedup.save_texts_in(ARRAY[v_row]); END IF;
   PERFORM dedup.index_claims(ARRAY[v_row.digest]);
 END $$;

@@ -4,8 +4,7 @@
 --
 -- A record is what the home stores for a key, under its digest (a hash). A dedup.fact is a decoded
 -- record, in which `meta` is the state, `ends` the end of the lease and `expires` the end of the
--- window (base/record.sql). A claim's group, key, owner and note are stored separately, as its
--- texts (texts.sql).
+-- window (base/record.sql). A claim's group, key, owner and note are its texts (texts.sql).
 --
 -- p_operation is complete, extend, one of the releases in release.sql, or not_happened. That one
 -- ends a verification: a consumer's check of whether the work of a key in doubt ran (verify.sql).
@@ -35,8 +34,7 @@ CREATE OR REPLACE FUNCTION dedup.is_claim_floored(p_topic text, p_group text, p_
     p_fence bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
   IF p_group IS NULL THEN
-    SELECT texts.grp INTO p_group FROM dedup.claim_texts texts
-     WHERE texts.digest = p_digest AND texts.fence = p_fence;
+    SELECT texts.grp INTO p_group FROM dedup.text_of(p_digest, p_fence, dedup.claim_meta()) texts;
   END IF;
   RETURN dedup.is_floored(p_topic, coalesce(p_group, ''), p_fence);
 END $$;
@@ -151,17 +149,14 @@ BEGIN
   RETURN v_response;
 END $$;
 
--- Stores the results of completed claims, and deletes their texts. If the topic has
--- `keep_key = always`, the texts get rows of their own instead (unpack_texts). The arrays have one
--- element per claim.
+-- Stores the results of completed claims, and deletes their texts, unless the topic has
+-- `keep_key = always`. The arrays have one element per claim.
 CREATE OR REPLACE FUNCTION dedup.after_completions(p_context dedup.context,
     p_requests dedup.finish_item[], p_records dedup.fact[], p_keep_results_ms bigint[],
     p_keeps_key boolean[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  PERFORM CASE WHEN item.keeps_key
-            THEN dedup.unpack_texts(array_agg((item.request).digest), array_agg((item.request).fence))
-            ELSE dedup.delete_texts(array_agg((item.request).digest), array_agg((item.request).fence))
-          END,
+  PERFORM CASE WHEN item.keeps_key THEN dedup.index_claims(array_agg((item.request).digest))
+               ELSE dedup.delete_texts(array_agg((item.request).digest)) END,
           CASE WHEN count((item.request).result_hash) > 0 THEN dedup.insert_results(
             p_segment => p_context.current_segment,
             p_now => p_context.now_ms,
@@ -299,13 +294,15 @@ BEGIN
     END IF;
   END LOOP;
   IF v_applied IS NULL THEN RETURN v_responses; END IF;
-  PERFORM dedup.update_rows(v_old_rows, v_new_records);
+  PERFORM dedup.update_rows(v_old_rows, v_new_records, CASE
+    WHEN p_operation = 'complete' AND false = ALL (v_keeps_key) THEN 'erase'
+    WHEN p_operation = 'extend' AND NOT v_has_notes THEN 'keep'
+    ELSE 'move' END);
   IF p_operation = 'complete' THEN
     PERFORM dedup.after_completions(p_context, v_applied, v_new_records, v_keep_results_ms, v_keeps_key);
   ELSE
     IF v_has_notes THEN PERFORM dedup.store_notes(p_operation, v_applied, v_new_records); END IF;
-    PERFORM dedup.unpack_texts(array_agg(claim.digest), array_agg(claim.fence))
-       FROM unnest(v_old_rows) claim;
+    PERFORM dedup.index_claims(ARRAY(SELECT claim.digest FROM unnest(v_old_rows) claim));
   END IF;
   RETURN v_responses;
 END $$;

@@ -27,20 +27,65 @@ BEGIN
           p_now)::dedup.fact;
 END $$;
 
--- dedup.topic_use has an upper bound for the expiry of each topic's records. Raises it to cover the
--- granted requests (those with a fence), and returns each topic's bound.
-CREATE OR REPLACE FUNCTION dedup.mark_topics_used(p_topics dedup.topic_state[], p_topic_of int[],
-    p_windows bigint[], p_fences bigint[], p_now bigint) RETURNS bigint[] LANGUAGE plpgsql AS $$
+-- Grants the digests that are not null, and returns their fences in the same positions. The arrays
+-- are those of dedup.decide_keys (decide.sql) and of grant_keys below. Raises unique_violation if
+-- another transaction has granted one of the keys since the lookup.
+CREATE OR REPLACE FUNCTION dedup.insert_grants(p_context dedup.context, p_topics dedup.topic_state[],
+    p_topic_of int[], p_digests uuid[], p_request_hashes bigint[], p_fingerprints int[],
+    p_windows bigint[], p_leases bigint[], p_groups text[], p_keys text[], p_owners text[],
+    p_attempts int[] DEFAULT NULL, p_replaced jsonb[] DEFAULT NULL)
+  RETURNS bigint[] LANGUAGE plpgsql AS $$
+DECLARE
+  v_topic      dedup.topic_state;
+  v_are_in_row boolean := true;   -- whether every text goes into its claim's row
+  v_is_covered boolean := true;   -- whether dedup.topic_use already covers every new expiry
+  v_topic_ids  int[];
+  v_fences     bigint[];
 BEGIN
-  PERFORM dedup.mark_topic_used(p_topics[request.topic].topic_id,
-                                dedup.after(p_now, max(request.window_ms)), p_now)
-     FROM unnest(p_topic_of, p_windows, p_fences) request(topic, window_ms, fence)
-    WHERE request.fence IS NOT NULL
-    GROUP BY request.topic;
-  RETURN ARRAY(
-    SELECT coalesce((SELECT max(used.live_until_ms) FROM dedup.topic_use used
-                      WHERE used.topic_id = listed.topic_id), 0)
-      FROM unnest(p_topics) listed);
+  FOREACH v_topic IN ARRAY p_topics LOOP
+    v_are_in_row := v_are_in_row AND dedup.keeps_text_in_row(v_topic);
+    v_is_covered := v_is_covered AND (v_topic.used_until = dedup.forever()
+      OR v_topic.used_until - p_context.now_ms >= ALL (p_windows)) IS TRUE;
+  END LOOP;
+  IF p_groups IS NOT NULL THEN
+    v_topic_ids := ARRAY(
+      SELECT CASE WHEN request.grp IS NOT NULL AND request.lease_ms IS NOT NULL
+                   AND dedup.keeps_text_in_row(p_topics[request.topic])
+                  THEN p_topics[request.topic].topic_id END
+        FROM (SELECT unnest(p_topic_of) AS topic, unnest(p_groups) AS grp,
+                     unnest(p_leases) AS lease_ms) request);
+  END IF;
+  IF p_context.next_segment IS NOT NULL THEN
+    PERFORM dedup.reserve_keys(p_context.next_segment, p_digests);
+  END IF;
+  v_fences := dedup.insert_records(p_context.current_segment,
+    dedup.fence_prefix(p_context.epoch, p_context.timeline),
+    p_context.forget_pos, p_context.forget_count, p_context.origin_ms, p_context.now_ms,
+    p_digests, p_request_hashes, p_fingerprints, p_windows, p_leases, p_attempts,
+    v_topic_ids, p_groups, p_keys, p_owners, p_replaced);
+  -- A check has a text only if its topic has keep_key = always.
+  IF p_groups IS NOT NULL AND NOT v_are_in_row THEN
+    PERFORM dedup.save_texts(array_agg((granted.digest, granted.fence, (granted.topic).topic_id,
+              granted.grp, granted.key, granted.owner, NULL, granted.replaced)::dedup.claim_texts)),
+            CASE WHEN count(granted.lease_ms) > 0
+                 THEN dedup.index_claims(array_agg(granted.digest), p_context.current_segment) END
+       FROM (SELECT p_topics[unnest(p_topic_of)] AS topic, unnest(p_digests) AS digest,
+                    unnest(v_fences) AS fence, unnest(p_leases) AS lease_ms, unnest(p_groups) AS grp,
+                    unnest(p_keys) AS key, unnest(p_owners) AS owner,
+                    unnest(p_replaced) AS replaced) granted
+      WHERE granted.fence IS NOT NULL AND granted.grp IS NOT NULL
+        AND NOT dedup.keeps_text_in_row(granted.topic)
+        AND (granted.lease_ms IS NOT NULL OR (granted.topic).keep_key = 'always');
+  END IF;
+  -- dedup.topic_use has an upper bound for the expiry of each topic's records.
+  IF NOT v_is_covered THEN
+    PERFORM dedup.mark_topic_used(p_topics[request.topic].topic_id,
+              dedup.after(p_context.now_ms, max(request.window_ms)), p_context.now_ms)
+       FROM unnest(p_topic_of, p_windows, v_fences) request(topic, window_ms, fence)
+      WHERE request.fence IS NOT NULL
+      GROUP BY request.topic;
+  END IF;
+  RETURN v_fences;
 END $$;
 
 -- Grants each request that has no record in p_records and is not past its first_until, the time
@@ -62,9 +107,10 @@ DECLARE
   v_fingerprints   int[];
   v_windows        bigint[];
   v_leases         bigint[];
-  v_has_texts      boolean := false;
-  v_is_covered     boolean := true;   -- whether dedup.topic_use already covers every new expiry
-  v_fences         bigint[];
+  v_topic_of       int[];
+  v_groups         text[];
+  v_keys           text[];
+  v_owners         text[];
 BEGIN
   FOR v_item IN 1 .. cardinality(p_requests) LOOP
     v_request := p_requests[v_item];
@@ -76,48 +122,14 @@ BEGIN
     v_fingerprints[v_item] := v_request.fingerprint;
     v_windows[v_item] := dedup.window_of(v_request, p_context.now_ms);
     v_leases[v_item] := v_request.lease_ms;
-    v_has_texts := v_has_texts OR v_request.grp IS NOT NULL;
-    v_is_covered := v_is_covered
-      AND dedup.after(p_context.now_ms, v_windows[v_item])
-          <= coalesce(p_topics[v_request.topic].used_until, 0);
+    v_topic_of[v_item] := v_request.topic;
+    v_groups[v_item] := v_request.grp;
+    v_keys[v_item] := CASE WHEN p_topics[v_request.topic].keep_key <> 'never' THEN v_request.key END;
+    v_owners[v_item] := v_request.owner;
   END LOOP;
-  IF p_context.next_segment IS NOT NULL THEN
-    PERFORM dedup.reserve_keys(p_context.next_segment, v_digests);
-  END IF;
-  v_fences := dedup.insert_records(p_context.current_segment,
-    dedup.fence_prefix(p_context.epoch, p_context.timeline),
-    p_context.forget_pos, p_context.forget_count, p_context.origin_ms, p_context.now_ms,
-    v_digests, v_request_hashes, v_fingerprints, v_windows, v_leases, p_attempts);
-  -- Store the readable group, key and owner ("texts") of each claim, and of each check whose topic
-  -- has keep_key = always. Packed texts share a row; see texts.sql.
-  IF v_has_texts THEN
-    PERFORM dedup.store_texts(
-              p_packs => item.packs,
-              p_topics => array_agg((item.topic).topic_id),
-              p_segment => p_context.current_segment,
-              p_digests => array_agg((item.request).digest),
-              p_fences => array_agg(item.fence),
-              p_groups => array_agg((item.request).grp),
-              p_keys => array_agg(CASE WHEN (item.topic).keep_key <> 'never'
-                                       THEN (item.request).key END),
-              p_owners => array_agg((item.request).owner),
-              p_replaced => array_agg(item.replaced)),
-            CASE WHEN NOT item.packs AND count((item.request).lease_ms) > 0
-                 THEN dedup.index_claims(array_agg((item.request).digest), p_context.current_segment)
-            END
-       FROM (SELECT unnested.*, p_topics[(unnested.request).topic] AS topic,
-                    dedup.packs_texts(p_topics[(unnested.request).topic]) AS packs
-               FROM (SELECT unnest(p_requests) AS request, unnest(v_fences) AS fence,
-                            unnest(p_replaced) AS replaced) unnested) item
-      WHERE item.fence IS NOT NULL AND (item.request).grp IS NOT NULL
-        AND ((item.request).lease_ms IS NOT NULL OR (item.topic).keep_key = 'always')
-      GROUP BY item.packs;
-  END IF;
-  IF NOT v_is_covered THEN
-    PERFORM dedup.mark_topics_used(p_topics, ARRAY(SELECT (unnest(p_requests)).topic), v_windows,
-                                   v_fences, p_context.now_ms);
-  END IF;
-  RETURN v_fences;
+  RETURN dedup.insert_grants(p_context, p_topics, v_topic_of, v_digests, v_request_hashes,
+    v_fingerprints, v_windows, v_leases, CASE WHEN array_remove(v_groups, NULL) <> '{}' THEN v_groups END,
+    v_keys, v_owners, p_attempts, p_replaced);
 END $$;
 
 -- Inserts placeholder rows, called reservations, into the next segment. While the janitor switches

@@ -22,8 +22,8 @@ CREATE OR REPLACE FUNCTION dedup.is_held(meta int, expires bigint, ends bigint, 
      AND greatest(expires, ends) > hold_from $$;
 
 -- is_held for a row of dedup.claims, whose times are offsets from its partition's origin_ms. The
--- row names no topic, so that comes from the claim's texts (its topic, group, key and owner; see
--- texts.sql). A claim is not held if an operator has deleted all keys of its topic or group. That
+-- topic comes from the claim's texts (its topic, group, key and owner; see texts.sql).
+-- A claim is not held if an operator has deleted all keys of its topic or group. That
 -- stores a minimum fence (fencing token) in dedup.floors, and claims with a lower one count as
 -- deleted.
 CREATE OR REPLACE FUNCTION dedup.is_held_row(p_row dedup.claims, p_now bigint) RETURNS boolean
@@ -37,7 +37,7 @@ BEGIN
   IF dedup.is_overdue(p_row.meta, v_expires, v_ends, p_now) IS NOT TRUE THEN RETURN false; END IF;
   -- OFFSET 0 keeps the read of the topic an index probe, instead of a join.
   RETURN EXISTS (
-    SELECT FROM dedup.text_of(p_row.digest, p_row.fence, p_row.meta) texts,
+    SELECT FROM dedup.text_of_row(p_row) texts,
            LATERAL (SELECT * FROM dedup.topics t WHERE t.topic_id = texts.topic_id OFFSET 0) topic
      WHERE dedup.is_held(p_row.meta, v_expires, v_ends, p_now, topic.rules, topic.hold_from_ms)
        AND NOT topic.deleted

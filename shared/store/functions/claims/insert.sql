@@ -15,14 +15,41 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.no_request_hash() RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
   SELECT 2::bigint $$;
 
--- Inserts a record for each digest that is not null, and returns the fences in the same positions.
--- Raises unique_violation if a digest already has a row in the segment. Callers make that rare, and
+-- Returns the row of a new record for each digest that is not null. The arrays from p_fences on are
+-- optional. A check has no lease, and a lease ends with its window at the latest. A row gets its
+-- text (texts.sql) only if it has a topic id.
+CREATE OR REPLACE FUNCTION dedup.new_rows(p_segment int, p_origin bigint, p_now bigint,
+    p_digests uuid[], p_windows bigint[], p_fences bigint[], p_request_hashes bigint[],
+    p_fingerprints int[], p_leases bigint[], p_attempts int[], p_topic_ids int[], p_groups text[],
+    p_keys text[], p_owners text[], p_replaced jsonb[])
+  RETURNS SETOF dedup.claims LANGUAGE sql IMMUTABLE AS $$
+  SELECT request.digest, request.fence, coalesce(request.request_hash, dedup.no_request_hash()),
+         p_segment, coalesce(request.fingerprint, 0), dedup.t_in(p_origin, p_now),
+         dedup.t_in(p_origin, dedup.after(p_now, request.window_ms)),
+         dedup.t_in(p_origin, p_now + least(coalesce(request.lease_ms, 0), request.window_ms)),
+         dedup.with_attempt(dedup.grant_meta(request.lease_ms IS NOT NULL),
+                            coalesce(request.attempt, 1)),
+         request.topic_id,
+         CASE WHEN request.topic_id IS NOT NULL THEN request.grp END,
+         CASE WHEN request.topic_id IS NOT NULL THEN request.key END,
+         CASE WHEN request.topic_id IS NOT NULL THEN request.owner END,
+         CASE WHEN request.topic_id IS NOT NULL THEN request.replaced END
+    -- In a select list, unnest streams its rows. In FROM, it first copies each array.
+    FROM (SELECT unnest(p_digests) AS digest, unnest(p_windows) AS window_ms,
+                 unnest(p_fences) AS fence, unnest(p_request_hashes) AS request_hash,
+                 unnest(p_fingerprints) AS fingerprint, unnest(p_leases) AS lease_ms,
+                 unnest(p_attempts) AS attempt, unnest(p_topic_ids) AS topic_id,
+                 unnest(p_groups) AS grp, unnest(p_keys) AS key, unnest(p_owners) AS owner,
+                 unnest(p_replaced) AS replaced) request
+   WHERE request.digest IS NOT NULL $$;
+
+-- Inserts the new_rows, and returns their fences in the positions of p_digests. Raises
+-- unique_violation if a digest already has a row in the segment. Callers make that rare, and
 -- ON CONFLICT would make every insert 50% more expensive.
 --
--- Request hashes, fingerprints, leases and attempts are optional. A check has no lease, and a lease
--- ends with its window at the latest. p_fence_prefix is the high bits of the new fences. Each
--- record needs its own fence, because fallback/reconcile.sql identifies grants by it. The fences of
--- different keys need not follow the order of their commits.
+-- p_fence_prefix is the high bits of the new fences. Each record needs its own fence, because
+-- fallback/reconcile.sql identifies grants by it. The fences of different keys need not follow the
+-- order of their commits.
 --
 -- An operator can delete ("forget") a key, so that it is accepted again. That allows a race: after
 -- this call has chosen a fence, another accepts the key with a higher one, an operator deletes that
@@ -34,38 +61,19 @@ CREATE OR REPLACE FUNCTION dedup.no_request_hash() RETURNS bigint LANGUAGE sql I
 CREATE OR REPLACE FUNCTION dedup.insert_records(p_segment int, p_fence_prefix bigint,
     p_forget_pos bigint, p_forget_count bigint, p_origin bigint, p_now bigint, p_digests uuid[],
     p_request_hashes bigint[], p_fingerprints int[], p_windows bigint[], p_leases bigint[],
-    p_attempts int[]) RETURNS bigint[] LANGUAGE plpgsql AS $$
+    p_attempts int[], p_topic_ids int[], p_groups text[],
+    p_keys text[], p_owners text[], p_replaced jsonb[])
+  RETURNS bigint[] LANGUAGE plpgsql AS $$
 DECLARE
-  v_stored_now     int := dedup.t_in(p_origin, p_now);
-  -- Offsets count milliseconds up to 2^30 (12.4 days), and seconds beyond that. For a span that
-  -- ends within that range, an addition can replace the call of stored_end.
-  v_exact_span_max bigint := CASE WHEN v_stored_now = p_now - p_origin
-                                  THEN 1073741824::bigint - v_stored_now END;
-  v_fences         bigint[] := ARRAY(
+  v_fences bigint[] := ARRAY(
     SELECT CASE WHEN request.digest IS NOT NULL
                 THEN p_fence_prefix | nextval('dedup.fence_counter') END
       FROM (SELECT unnest(p_digests) AS digest) request);
 BEGIN
-  -- In a select list, unnest streams its rows. In FROM, it first copies each array.
   INSERT INTO dedup.claims
-      (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
-    SELECT request.digest, request.fence, coalesce(request.request_hash, dedup.no_request_hash()),
-           p_segment, coalesce(request.fingerprint, 0), v_stored_now,
-           -- expires: the end of the window
-           CASE WHEN request.window_ms <= v_exact_span_max THEN v_stored_now + request.window_ms
-                ELSE dedup.stored_end(p_origin, p_now, request.window_ms) END,
-           -- ends: the end of the lease
-           CASE WHEN request.lease_ms IS NULL THEN v_stored_now
-                WHEN request.lease_ms <= v_exact_span_max
-                  THEN v_stored_now + least(request.lease_ms, request.window_ms)
-                ELSE dedup.stored_end(p_origin, p_now, least(request.lease_ms, request.window_ms)) END,
-           dedup.with_attempt(dedup.grant_meta(request.lease_ms IS NOT NULL),
-                              coalesce(request.attempt, 1))
-      FROM (SELECT unnest(p_digests) AS digest, unnest(v_fences) AS fence,
-                   unnest(p_request_hashes) AS request_hash, unnest(p_fingerprints) AS fingerprint,
-                   unnest(p_windows) AS window_ms, unnest(p_leases) AS lease_ms,
-                   unnest(p_attempts) AS attempt) request
-     WHERE request.digest IS NOT NULL;
+    SELECT * FROM dedup.new_rows(p_segment, p_origin, p_now, p_digests, p_windows, v_fences,
+      p_request_hashes, p_fingerprints, p_leases, p_attempts, p_topic_ids, p_groups, p_keys,
+      p_owners, p_replaced);
   IF pg_sequence_last_value('dedup.forgotten') <> p_forget_count THEN
     RETURN dedup.redraw_fences(p_segment, p_forget_pos, p_digests, v_fences);
   END IF;

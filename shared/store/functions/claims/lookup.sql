@@ -10,6 +10,11 @@
 -- The PL/pgSQL functions are STABLE, so all their statements share one snapshot and cannot miss a
 -- record that is moving to another segment or archive.
 
+-- The segments that can still change, and so can have unfinished claims.
+CREATE OR REPLACE FUNCTION dedup.unfrozen_segments() RETURNS SETOF dedup.segments
+  LANGUAGE sql STABLE AS $$
+  SELECT * FROM dedup.segments s WHERE s.state IN ('open', 'next', 'sealed') $$;
+
 -- Returns a row with its times converted from offsets to its segment's origin_ms into Unix
 -- milliseconds, or nothing if lookups must ignore it. A frozen segment is being archived, and is
 -- read-only. Only its completed rows count, because its unfinished claims continue in a newer

@@ -1,10 +1,10 @@
 -- Describes the previous attempt at a key, which a new claim returns in the response field
 -- `previous`. When a claim replaces a released or expired one (takeover.sql), it builds the
--- description from the old record and stores it in dedup.claim_texts.replaced.
+-- description from the old record and stores it in the new text's `replaced`.
 --
 -- A dedup.fact is a key's stored record in decoded form: `meta` is its state bits, and `ends` the
 -- end of its lease or the time of its release. A record's text is its readable group, key, owner
--- and note, which are stored separately (texts.sql).
+-- and note (texts.sql).
 
 -- Describes a claim that was released or whose lease has expired. The next claim stores this in
 -- order to report that attempt, or to restore it (release.sql).

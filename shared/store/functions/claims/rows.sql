@@ -42,8 +42,12 @@ END $$;
 
 -- Overwrites each row with the record at the same position in p_facts, except for its segment. A
 -- row's times are offsets from its segment's base time (origin_ms), and dedup.t_in converts them.
-CREATE OR REPLACE FUNCTION dedup.update_rows(p_rows dedup.claims[], p_facts dedup.fact[])
-  RETURNS void LANGUAGE plpgsql AS $$
+-- p_texts says what becomes of a text in the row (texts.sql):
+--   keep   it stays, which is right only if just the lease changes
+--   move   it moves to dedup.claim_texts, under the old fence
+--   erase  it is lost
+CREATE OR REPLACE FUNCTION dedup.update_rows(p_rows dedup.claims[], p_facts dedup.fact[],
+    p_texts text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   v_segment int;
   v_origin  bigint;
@@ -71,10 +75,14 @@ BEGIN
                     dedup.t_in(v_origin, (changed.record).expires),
                     dedup.t_in(v_origin, (changed.record).ends)
                FROM (SELECT v_records[width_bucket(claim.digest, v_digests)] AS record
-                     OFFSET 0) changed)
+                     OFFSET 0) changed),
+           (topic_id, grp, key, owner, replaced) = (
+             SELECT claim.topic_id, claim.grp, claim.key, claim.owner, claim.replaced
+              WHERE p_texts = 'keep')
      WHERE claim.segment_id = v_segment AND claim.digest = ANY (v_digests)
        AND claim = v_rows[width_bucket(claim.digest, v_digests)];
     GET DIAGNOSTICS v_updated = ROW_COUNT;
     IF v_updated < cardinality(v_digests) THEN PERFORM dedup.raise_record_changed(); END IF;
   END LOOP;
+  IF p_texts = 'move' THEN PERFORM dedup.save_texts_in(p_rows); END IF;
 END $$;

@@ -30,10 +30,8 @@ BEGIN
     IF v_now >= v_record.expires THEN v_record.expires := p_records[v_item].fact.expires; END IF;
     v_decisions := v_decisions || (v_item, v_record, NULL)::dedup.decision;
   END LOOP;
-  PERFORM dedup.update_rows(v_rows, v_renewed);
-  -- Index the claims with their new leases, for listing (unfinished.sql).
-  PERFORM dedup.unpack_texts(array_agg(claim.digest), array_agg(claim.fence))
-     FROM unnest(v_rows) claim;
+  PERFORM dedup.update_rows(v_rows, v_renewed, 'keep');
+  PERFORM dedup.index_claims(ARRAY(SELECT claim.digest FROM unnest(v_rows) claim));
   RETURN v_decisions;
 END $$;
 
@@ -48,7 +46,6 @@ CREATE OR REPLACE FUNCTION dedup.retire_records(p_topics dedup.topic_state[],
     OUT replaced jsonb[], OUT highest_fence bigint) LANGUAGE plpgsql AS $$
 DECLARE
   v_digests uuid[];
-  v_fences  bigint[];
 BEGIN
   PERFORM dedup.delete_rows(array_agg(existing.stored), array_agg(existing.is_frozen))
      FROM unnest(p_records) existing;
@@ -56,11 +53,11 @@ BEGIN
   WITH old AS MATERIALIZED (
     SELECT item.record, item.verdict <> 'expired' AS in_window, p_topics[item.topic].rules,
            claim_text.owner, claim_text.note
-      FROM (SELECT (pair.existing).fact AS record, (pair.existing).verdict, (pair.incoming).topic
+      FROM (SELECT (pair.existing).fact AS record, (pair.existing).stored,
+                   (pair.existing).verdict, (pair.incoming).topic
               FROM (SELECT unnest(p_records) AS existing, unnest(p_requests) AS incoming) pair
             OFFSET 0) item
-      LEFT JOIN dedup.text_of((item.record).digest, (item.record).fence,
-                              (item.record).meta) claim_text ON true),
+      LEFT JOIN dedup.text_of_row(item.stored) claim_text ON true),
   retired AS (
     INSERT INTO dedup.past_grants
       SELECT past_grant.*
@@ -70,12 +67,11 @@ BEGIN
                         THEN dedup.attempt_of((prior.record).meta) + 1 ELSE 1 END),
          array_agg(CASE WHEN prior.in_window
                         THEN dedup.attempt_json(prior.record, prior.owner, prior.note) END),
-         max((prior.record).fence),
-         array_agg((prior.record).digest), array_agg((prior.record).fence)
-    INTO attempts, replaced, highest_fence, v_digests, v_fences
+         max((prior.record).fence), array_agg((prior.record).digest)
+    INTO attempts, replaced, highest_fence, v_digests
     FROM old prior;
   -- clear_origins removes the note of which other database, if any, had accepted each old record.
-  PERFORM dedup.clear_origins(v_digests), dedup.delete_texts(v_digests, v_fences);
+  PERFORM dedup.clear_origins(v_digests), dedup.delete_texts(v_digests);
 END $$;
 
 -- Deletes the old records, and grants their keys to the requests.

@@ -3,20 +3,40 @@
 -- released and completed keys: a bounded scan could miss every held key, and a full scan grows with
 -- the home.
 --
--- It has a row for each record that is not done and whose text (its group, key, owner and note) has
--- a row in dedup.claim_texts. A transaction that changes the record or the text calls index_claims
--- afterwards, while it has the record locked. Most claims complete while their texts still share a
--- row of dedup.packed_texts (texts.sql), and are never indexed.
+-- It has a row for each record that is not done and whose text (its group, key, owner and note) is
+-- in dedup.claim_texts. A transaction that changes the record or the text calls index_claims
+-- afterwards, while it has the record locked. A claim whose text is in its own row (texts.sql) is
+-- found through an index of its segment instead, with claims_in_rows.
+
+-- The sort key of lists, packed into a uuid: the low 6 bytes of first_seen, then the first 10 of
+-- the digest.
+CREATE OR REPLACE FUNCTION dedup.list_order(first_seen bigint, digest uuid) RETURNS uuid
+  LANGUAGE sql IMMUTABLE AS $$
+  SELECT encode(substring(int8send(first_seen) FROM 3) || substring(uuid_send(digest) FOR 10),
+                'hex')::uuid $$;
+
+CREATE OR REPLACE FUNCTION dedup.first_seen_in(list_order uuid) RETURNS bigint
+  LANGUAGE sql IMMUTABLE AS $$
+  SELECT ('x' || encode(substring(uuid_send(list_order) FOR 6), 'hex'))::bit(48)::bigint $$;
+
+-- A topic's claims in one segment (partition of dedup.claims) whose texts are in their own rows.
+-- The segment's index returns them in the order of stored_first_seen.
+CREATE OR REPLACE FUNCTION dedup.claims_in_rows(p_segment dedup.segments, p_topic int)
+  RETURNS TABLE (claim dedup.unfinished_claims, stored_first_seen int, digest uuid)
+  LANGUAGE sql STABLE AS $$
+  SELECT (c.digest, dedup.list_order(dedup.t_out(p_segment.origin_ms, c.first_seen), c.digest),
+          c.fence, dedup.t_out(p_segment.origin_ms, c.first_seen),
+          dedup.t_out(p_segment.origin_ms, c.expires), dedup.t_out(p_segment.origin_ms, c.ends),
+          c.topic_id, c.meta, dedup.attempt_of(c.meta), dedup.is_open(c.meta), c.key IS NOT NULL,
+          c.grp)::dedup.unfinished_claims,
+         c.first_seen, c.digest
+    FROM dedup.claims c WHERE c.segment_id = p_segment.segment_id AND c.topic_id = p_topic $$;
 
 -- Returns the index row for a text, if its record is unfinished and in the partition p_segment of
--- dedup.claims, or a later one. The second column, list_order, is a sort key packed into a uuid:
--- the low 6 bytes of first_seen, then the first 10 of the digest.
+-- dedup.claims, or a later one.
 CREATE OR REPLACE FUNCTION dedup.as_unfinished(p_text dedup.claim_texts, p_segment int)
   RETURNS SETOF dedup.unfinished_claims LANGUAGE sql STABLE AS $$
-  SELECT claim.digest,
-         encode(substring(int8send(claim.first_seen) FROM 3)
-                  || substring(uuid_send(claim.digest) FOR 10),
-                'hex')::uuid,
+  SELECT claim.digest, dedup.list_order(claim.first_seen, claim.digest),
          claim.fence, claim.first_seen, claim.expires, claim.ends, p_text.topic_id, claim.meta,
          dedup.attempt_of(claim.meta), dedup.is_open(claim.meta), p_text.key IS NOT NULL, p_text.grp
     FROM (SELECT decoded.*
@@ -41,13 +61,23 @@ BEGIN
     ON CONFLICT DO NOTHING;
 END $$;
 
--- index_claims for a caller that has not locked the records.
+-- index_claims for a caller that has not locked the records. It first moves their texts out of
+-- their rows, because an indexed claim must not have one there.
 CREATE OR REPLACE FUNCTION dedup.lock_and_index_claims(p_digests uuid[]) RETURNS void
   LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET jit = off AS $$
+DECLARE
+  v_row dedup.claims;
 BEGIN
-  PERFORM FROM dedup.claims c
-    WHERE c.digest = ANY (p_digests) AND NOT dedup.is_done(c.meta) FOR SHARE;
+  FOR v_row IN
+    SELECT * FROM dedup.claims c WHERE c.digest = ANY (p_digests) AND NOT dedup.is_done(c.meta)
+       FOR UPDATE
+  LOOP
+    CONTINUE WHEN v_row.topic_id IS NULL;
+    UPDATE dedup.claims c SET (topic_id, grp, key, owner, replaced) = (NULL, NULL, NULL, NULL, NULL)
+     WHERE c.segment_id = v_row.segment_id AND c.digest = v_row.digest;
+    PERFORM dedup.save_texts_in(ARRAY[v_row]);
+  END LOOP;
   PERFORM dedup.index_claims(p_digests);
 END $$;
 

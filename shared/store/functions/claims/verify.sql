@@ -66,7 +66,7 @@ CREATE OR REPLACE FUNCTION dedup.save_verification(p_found dedup.found_record,
     p_old_text dedup.claim_texts, p_new_record dedup.fact, p_new_text dedup.claim_texts)
   RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  PERFORM dedup.update_rows(ARRAY[p_found.stored], ARRAY[p_new_record]);
+  PERFORM dedup.update_rows(ARRAY[p_found.stored], ARRAY[p_new_record], 'move');
   IF (dedup.read_text(p_found.fact)).replaced IS DISTINCT FROM p_old_text.replaced THEN
     PERFORM dedup.raise_record_changed();
   END IF;
@@ -163,7 +163,7 @@ CREATE OR REPLACE FUNCTION dedup.start_verifications_v1(p_home uuid, p_secret by
     p_not_after bigint, p_digests uuid[], p_topics text[], p_groups text[], p_requests bigint[],
     p_after_ms bigint[], p_leases bigint[], p_callers text[], p_owners text[])
   RETURNS dedup.finish_row[] LANGUAGE plpgsql SECURITY DEFINER
-  SET search_path = pg_catalog, pg_temp SET jit = off
+  SET search_path = pg_catalog, pg_temp SET lock_timeout = 0 SET jit = off
   SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
 DECLARE
   v_context dedup.context := dedup.read_context(true);

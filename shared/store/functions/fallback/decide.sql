@@ -67,8 +67,7 @@ CREATE OR REPLACE FUNCTION dedup.decide_for_fallback(p_context dedup.context,
     p_requests dedup.request[])
   RETURNS dedup.decisions LANGUAGE plpgsql SET lock_timeout = '25ms' AS $$
 DECLARE
-  v_batch   record;
-  v_decided record;
+  v_batch record;
 BEGIN
   SELECT array_agg(req.digest) AS digests, array_agg(req.request_hash) AS hashes,
          array_agg(req.window_ms) AS windows, array_agg(req.fingerprint) AS fingerprints,
@@ -79,28 +78,20 @@ BEGIN
          array_agg(CASE WHEN p_topics[req.topic].keep_key <> 'never' THEN req.key END) AS keys,
          array_agg(req.owner) AS owners
     INTO v_batch FROM unnest(p_requests) req;
-  v_decided := dedup.decide_keys(p_context, NULL, NULL, p_topics,
-    ARRAY(SELECT t.topic_id FROM unnest(p_topics) t),
-    ARRAY(SELECT t.keep_key = 'always' FROM unnest(p_topics) t),
-    p_filters, p_candidates, p_locations,
+  RETURN dedup.decide_keys(p_context, p_topics, p_filters, p_candidates, p_locations,
     v_batch.digests, v_batch.hashes, v_batch.windows, v_batch.fingerprints, v_batch.topic_of,
     v_batch.leases, v_batch.first_until, v_batch.keep_until, v_batch.groups, v_batch.keys,
-    v_batch.owners, p_returns_done_rows => false, p_expects_new => false, p_is_shared => false);
-  PERFORM dedup.mark_topics_used(p_topics, v_batch.topic_of, v_batch.windows, v_decided.fences,
-                                 p_context.now_ms);
-  RETURN (v_decided.fences, v_decided.decisions)::dedup.decisions;
+    v_batch.owners);
 END $$;
 
--- Decides a batch of keys of the home p_for, like decide_v4 (api/decide_batch.sql), and journals
--- the grants. Every request must include its group and key. A new key gets no result row: the
--- instance builds its record from the last row, which summarizes the call. That row has the time
--- (at_ms), the base time of stored times (origin_ms) and the fences.
+-- Decides a batch of keys of the home p_for, like decide_v5 (api/decide_batch.sql), and journals
+-- the grants. Every request must include its group and key.
 CREATE OR REPLACE FUNCTION dedup.fallback_decide_v1(p_home uuid, p_secret bytea, p_not_after bigint,
     p_topics text[], p_revisions bigint[], p_filters uuid[], p_candidates uuid[], p_locations int[],
     p_digests uuid[], p_requests dedup.request[], p_for text)
   RETURNS SETOF dedup.decide_row LANGUAGE plpgsql SECURITY DEFINER
-  SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
-  SET enable_seqscan = off SET enable_bitmapscan = off AS $$
+  SET search_path = pg_catalog, pg_temp SET lock_timeout = 0 SET jit = off
+  SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
 DECLARE
   v_locked     boolean := dedup.lock_fallback_state();
   v_eventual   text[] := dedup.eventual_topics(p_for);
@@ -114,16 +105,16 @@ DECLARE
   v_decided    dedup.decisions;
   v_decision   dedup.decision;
   v_decisions  dedup.decision[];
-  v_summary    dedup.decide_row;
+  v_status     text;
 BEGIN
   -- A reshard may have left outdated copies of these keys here (leftovers.sql).
   PERFORM dedup.remove_leftover_copies(p_for, ARRAY(SELECT p_digests[pos] FROM unnest(v_items) pos))
     WHERE EXISTS (SELECT FROM dedup.moves, dedup.home h WHERE h.home_id = p_home);
   v_context := dedup.read_context(true);
   v_topics := dedup.read_topics(p_topics, p_revisions);
-  v_summary.status := dedup.verify_call(v_context, p_home, p_secret, p_not_after, v_topics IS NOT NULL);
+  v_status := dedup.verify_call(v_context, p_home, p_secret, p_not_after, v_topics IS NOT NULL);
 
-  IF v_summary.status = 'ok' AND v_items <> '{}' THEN
+  IF v_status = 'ok' AND v_items <> '{}' THEN
     v_decided := dedup.decide_for_fallback(v_context, v_topics, p_filters, p_candidates, p_locations,
                                            ARRAY(SELECT p_requests[pos] FROM unnest(v_items) pos));
     -- Map the results back to positions in p_requests: first the new keys, then the others.
@@ -144,7 +135,7 @@ BEGIN
     PERFORM dedup.journal_grants(p_for, p_topics, v_eventual, p_requests, v_records);
   END IF;
   -- Add a row for each request that this home does not decide. Both reasons' codes are above 0.
-  IF v_summary.status = 'ok' AND 0 < ANY (v_exclusions) THEN
+  IF v_status = 'ok' AND 0 < ANY (v_exclusions) THEN
     v_decisions := v_decisions || ARRAY(
       SELECT (exclusion.item,
               dedup.fact_without_record(exclusion.kind, p_digests[exclusion.item], NULL),
@@ -153,16 +144,7 @@ BEGIN
        WHERE exclusion.kind IS NOT NULL);
   END IF;
   IF v_decisions IS NOT NULL THEN RETURN QUERY SELECT * FROM dedup.decision_rows(v_decisions); END IF;
-
-  v_summary.at_ms := v_context.now_ms;
-  -- With these two, the instance's cache notices a later deletion of a key, or a failover.
-  v_summary.as_of := v_context.forget_pos;
-  v_summary.incarnation := dedup.incarnation_of(v_context);
-  v_summary.origin_ms := v_context.origin_ms;
-  v_summary.fences := v_fences;
-  v_summary.home_ms := dedup.now_ms();
-  v_summary.confirmed := dedup.is_confirmed();   -- a required standby still follows this primary
-  RETURN NEXT v_summary;
+  RETURN NEXT dedup.decide_call_row(v_context, v_status, v_fences);
 END $$;
 
 -- Returns null if this home finishes the claim, `busy` if the claim is being delivered, or

@@ -4,8 +4,7 @@
 
 -- Raises the error that a request would get. With p_writes, it also makes the writes of a claim and
 -- its completion, and rolls them back. It takes no number from the fence counter, because other
--- homes would conclude that this one has accepted a key (admin/ownership.sql). dedup.claim_texts
--- and dedup.packed_texts hold the readable keys of claims.
+-- homes would conclude that this one has accepted a key (admin/ownership.sql).
 CREATE OR REPLACE FUNCTION dedup.probe_v1(p_writes boolean) RETURNS void
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
   SET enable_seqscan = off SET lock_timeout = '500ms' AS $$
@@ -13,21 +12,18 @@ DECLARE
   v_timeline int := dedup.timeline();
   v_context  dedup.context := dedup.read_context(false);
   v_digest   uuid := gen_random_uuid();
-  v_fence    bigint := -pg_backend_pid();   -- so that probes do not wait for each other
 BEGIN
   -- A fence has 11 bits for the Postgres timeline.
   IF v_timeline > 2047 THEN PERFORM dedup.reject_timeline(v_timeline); END IF;
-  LOCK dedup.claims, dedup.claim_texts, dedup.packed_texts IN ROW EXCLUSIVE MODE;
+  LOCK dedup.claims, dedup.claim_texts IN ROW EXCLUSIVE MODE;
   IF p_writes THEN
     BEGIN
       INSERT INTO dedup.claims
           (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
         VALUES (v_digest, 0, 0, v_context.current_segment, 0, 0, 0, 0, dedup.grant_meta(true));
-      PERFORM dedup.store_texts(true, ARRAY[0], v_context.current_segment, ARRAY[v_digest],
-                                ARRAY[v_fence], '{""}', NULL, NULL, NULL);
       UPDATE dedup.claims claim SET ends = 1
        WHERE claim.segment_id = v_context.current_segment AND claim.digest = v_digest;
-      PERFORM dedup.delete_texts(ARRAY[v_digest], ARRAY[v_fence]);
+      PERFORM dedup.delete_texts(ARRAY[v_digest]);
       RAISE SQLSTATE 'DD999';   -- rolls back this block
     EXCEPTION WHEN SQLSTATE 'DD999' THEN NULL;
     END;

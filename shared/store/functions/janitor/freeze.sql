@@ -15,40 +15,41 @@ BEGIN
      AND NOT dedup.is_held_row(p_row, p_now);
 END $$;
 
--- Cleans up after an unfinished record that has expired, by deleting its key, owner and note, which
--- are stored separately (claims/texts.sql).
+-- Cleans up after an unfinished record that has expired, by deleting its key, owner and note
+-- (claims/texts.sql). p_row is its deleted row.
 --
 -- During an outage, another region may have accepted the same key at the same time, and not
--- reported that yet. So that this conflict can still be detected, grant_of describes the claim and
+-- reported that yet. So that this conflict can still be detected, grant_behind describes the claim and
 -- retire_grant saves it in dedup.past_grants. That is needless if the claim ended by
 -- reconciled_until, the time up to which the other regions have reported. It is also needless for
 -- events sent to /v1/machines (is_machine), which no other region accepts.
-CREATE OR REPLACE FUNCTION dedup.discard_unfinished(p_record dedup.fact) RETURNS void
-  LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION dedup.discard_unfinished(p_record dedup.fact, p_row dedup.claims)
+  RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  PERFORM dedup.retire_grant(dedup.grant_of(p_record, t.rules))
-     FROM dedup.text_of(p_record.digest, p_record.fence, p_record.meta) claim_text
-     JOIN dedup.topics t USING (topic_id)
+  PERFORM dedup.retire_grant(past_grant)
+     FROM dedup.text_of_row(p_row) claim_text
+     JOIN dedup.topics t USING (topic_id),
+          dedup.grant_behind(p_record, t.rules, claim_text.owner) past_grant
     WHERE NOT dedup.is_machine(t.rules)
       AND greatest(p_record.expires, p_record.ends) > dedup.reconciled_until();
   PERFORM dedup.delete_text(p_record.digest, p_record.fence);
 END $$;
 
--- Inserts a record into the open segment. After an import, that segment may already have a row of
--- the key. Of the two rows, the one that a lookup would choose stays.
-CREATE OR REPLACE FUNCTION dedup.insert_carried(p_context dedup.context, p_record dedup.fact)
-  RETURNS void LANGUAGE plpgsql AS $$
+-- Inserts a record into the open segment, with the text in its old row. After an import, that
+-- segment may already have a row of the key. Of the two, the one that a lookup would choose stays.
+CREATE OR REPLACE FUNCTION dedup.insert_carried(p_context dedup.context, p_record dedup.fact,
+    p_row dedup.claims) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   v_existing dedup.claims;
 BEGIN
   -- A second try follows the deletion of a losing row, and a third allows for a concurrent change.
   FOR v_try IN 1..3 LOOP
     INSERT INTO dedup.claims
-        (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
       VALUES (p_record.digest, p_record.fence, p_record.request_hash, p_context.current_segment,
               p_record.fingerprint, dedup.t_in(p_context.origin_ms, p_record.first_seen),
               dedup.t_in(p_context.origin_ms, p_record.expires),
-              dedup.t_in(p_context.origin_ms, p_record.ends), p_record.meta)
+              dedup.t_in(p_context.origin_ms, p_record.ends), p_record.meta,
+              p_row.topic_id, p_row.grp, p_row.key, p_row.owner, p_row.replaced)
       ON CONFLICT DO NOTHING;
     IF FOUND THEN RETURN; END IF;
     SELECT claim.* INTO v_existing FROM dedup.claims claim
@@ -96,9 +97,9 @@ BEGIN
    WHERE claim.segment_id = p_segment.segment_id AND claim.digest = p_digest
      AND claim.fence = v_row.fence;
   IF v_has_ended THEN
-    PERFORM dedup.discard_unfinished(v_record);
+    PERFORM dedup.discard_unfinished(v_record, v_row);
   ELSE
-    PERFORM dedup.insert_carried(p_context, v_record);
+    PERFORM dedup.insert_carried(p_context, v_record, v_row);
   END IF;
 END $$;
 

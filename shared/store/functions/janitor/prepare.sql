@@ -32,8 +32,7 @@ BEGIN
 END $$;
 
 -- Creates a segment and returns its id. Its tables are attached after they are created, because
--- PARTITION OF would lock the parent against every request. They keep the default fillfactor. Free
--- space in each page would save completions an index entry, but every check would pay for it too.
+-- PARTITION OF would lock the parent against every request.
 CREATE OR REPLACE FUNCTION dedup.prepare_segment_v1() RETURNS int LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -54,6 +53,9 @@ BEGIN
       EXECUTE format(
         'CREATE INDEX ON dedup.%I (keep_until_ms) WHERE keep_until_ms > 0 AND NOT omitted',
         v_table);
+    ELSE
+      EXECUTE format('CREATE INDEX ON dedup.%I (topic_id, first_seen) WHERE topic_id IS NOT NULL',
+                     v_table);
     END IF;
     EXECUTE format('ALTER TABLE dedup.%I ATTACH PARTITION dedup.%I FOR VALUES IN (%s)',
                    v_parent, v_table, v_id);

@@ -89,8 +89,7 @@ BEGIN
 END $$;
 
 -- Adds tombstones to an imported archive for the keys that have unfinished claims in this home. The
--- archive would otherwise make them duplicates once they are released. Recent claims are not in
--- dedup.unfinished_claims yet, so packed_claims adds them (claims/texts.sql).
+-- archive would otherwise make them duplicates once they are released.
 CREATE OR REPLACE FUNCTION dedup.add_imported_archive(p_archive dedup.archives) RETURNS text
   LANGUAGE plpgsql AS $$
 DECLARE
@@ -99,8 +98,10 @@ DECLARE
     SELECT unfinished.digest
       FROM (SELECT * FROM dedup.unfinished_claims
             UNION ALL
-            SELECT * FROM unnest(dedup.packed_claims(
-              ARRAY(SELECT t.topic_id FROM dedup.topics t), NULL))) unfinished
+            SELECT (in_row.claim).*
+              FROM dedup.topics topic, dedup.unfrozen_segments() segment,
+                   LATERAL (SELECT * FROM dedup.claims_in_rows(segment, topic.topic_id)
+                            OFFSET 0) in_row) unfinished
       JOIN dedup.topics t USING (topic_id)
      WHERE v_now < dedup.present_until(unfinished.meta, unfinished.expires, unfinished.ends)
         OR dedup.is_held(unfinished.meta, unfinished.expires, unfinished.ends, v_now,

@@ -3,7 +3,8 @@
 -- settle_v1 between the steps of a change.
 --
 -- Every transaction takes the layout lock, a shared advisory lock, before it reads the layout or a
--- topic. Its holders are called readers. A change blocks none of them: it commits with `settled =
+-- topic. An instance's own statement (api/direct.sql) locks a segment's table for writing instead.
+-- The holders of either lock are called readers. A change blocks none of them: it commits with `settled =
 -- false`, and becomes settled, which allows its next step, once the readers of that time have
 -- ended.
 
@@ -26,11 +27,22 @@ BEGIN
   PERFORM dedup.changed('segments');
 END $$;
 
+-- The other transactions that are readers.
+CREATE OR REPLACE FUNCTION dedup.layout_lock_holders()
+  RETURNS TABLE (pid int, virtualtransaction text) LANGUAGE sql STABLE AS $$
+  SELECT DISTINCT l.pid, l.virtualtransaction FROM pg_locks l
+   WHERE ((l.locktype, l.classid, l.objid, l.objsubid)
+            = ('advisory', dedup.lock_class(), dedup.layout_lock_id(), 2)
+          OR l.mode = 'RowExclusiveLock' AND l.relation IN (
+            SELECT i.inhrelid FROM pg_inherits i WHERE i.inhparent = 'dedup.claims'::regclass))
+     AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
+     AND l.granted AND l.pid IS DISTINCT FROM pg_backend_pid() $$;
+
 -- Returns the virtual transaction ids of the current readers. Any other transaction will see every
 -- change committed so far.
 CREATE OR REPLACE FUNCTION dedup.layout_readers() RETURNS text[] LANGUAGE sql VOLATILE
   SET search_path = pg_catalog, pg_temp AS $$
-  SELECT ARRAY(SELECT l.virtualtransaction FROM dedup.lock_holders(dedup.layout_lock_id()) l) $$;
+  SELECT ARRAY(SELECT l.virtualtransaction FROM dedup.layout_lock_holders() l) $$;
 
 CREATE OR REPLACE FUNCTION dedup.common_readers(p_readers text[], p_other_readers text[])
   RETURNS text[] LANGUAGE sql IMMUTABLE AS $$
@@ -71,7 +83,7 @@ CREATE OR REPLACE FUNCTION dedup.end_callers_v1(p_ms bigint) RETURNS int LANGUAG
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT count(pg_terminate_backend(blocker.pid))::int
     FROM (SELECT DISTINCT holder.pid
-            FROM dedup.layout_wait w, dedup.lock_holders(dedup.layout_lock_id()) holder
+            FROM dedup.layout_wait w, dedup.layout_lock_holders() holder
            WHERE w.since_ms <= dedup.now_ms() - p_ms
              AND holder.virtualtransaction = ANY (w.who) AND holder.pid IS NOT NULL) blocker $$;
 

@@ -64,7 +64,7 @@ pub async fn call<W: Operation>(
     }
     let sent = Instant::now();
     let result = match &server {
-        Some(server) => send(home, state, &connection, &server.identity, &entries, is_shared).await,
+        Some(server) => send(home, state, &connection, &server.identity, &entries, is_shared, locked_lane).await,
         None => Err(CallError::NotSent("not connected to the home yet".into())),
     };
     home.link.connections.done(&connection, result.is_ok());
@@ -97,6 +97,7 @@ async fn send<W: Operation>(
     identity: &Identity,
     entries: &[Entry<Item<W>>],
     is_shared: bool,
+    has_locked_keys: bool,
 ) -> Result<CallResult<Vec<Reply<W::Response>>>, CallError> {
     let (now, jobs) = (Instant::now(), || entries.iter().map(|entry| &entry.leader.job));
     home.metrics.waited(&home.spec.name, now - jobs().map(|job| job.submitted).min().unwrap_or(now));
@@ -105,7 +106,8 @@ async fn send<W: Operation>(
     let (warnings, filters) = (home.link.connections.warnings(), home.filters.loaded());
 
     let not_after_ms = home.server.clock.not_after_ms(time);
-    let call = Call { client: connection.client(), identity, not_after_ms, filters: &filters, is_shared, state };
+    let (client, statements) = (connection.client(), &connection.statements);
+    let call = Call { client, statements, identity, not_after_ms, filters: &filters, is_shared, has_locked_keys, state };
     let result = tokio::time::timeout(time + CALL_GRACE, sabotaged(connection, W::call(&call, &requests))).await;
     let result = result.unwrap_or_else(|_| Err(CallError::Unknown(TIMED_OUT.into())));
     home.metrics.filters(&home.spec.name, filters.drain());

@@ -98,10 +98,6 @@ impl<W: Operation> Waiting for Item<W> {
         W::size(&self.request)
     }
 
-    fn unshared_batch(&self) -> Option<usize> {
-        self.job.has_own_calls.then(|| Arc::as_ptr(&self.job).addr())
-    }
-
     fn allows_equal_keys(&self) -> bool {
         W::ALLOWS_EQUAL_KEYS
     }

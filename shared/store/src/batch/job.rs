@@ -39,19 +39,17 @@ pub struct Job<A> {
     pub deadline: Instant,
     /// When the caller started waiting.
     pub submitted: Instant,
-    /// Whether its requests should not share a call with those of another job.
-    pub has_own_calls: bool,
     /// The caller's span, if its request is traced.
     pub trace: Option<SpanContext>,
 }
 
 impl<A> Job<A> {
     /// Creates a job for `n` requests. The receiver fires when all have a result.
-    pub fn new(n: usize, deadline: Instant, has_own_calls: bool) -> (Arc<Self>, oneshot::Receiver<()>) {
+    pub fn new(n: usize, deadline: Instant) -> (Arc<Self>, oneshot::Receiver<()>) {
         let (done, all) = oneshot::channel();
         let slots = (0..n).map(|_| Slot::Pending(Phase::Waiting)).collect();
         let inner = Inner { slots, pending: n, abandoned: false, done: Some(done) };
-        (Arc::new(Self { inner: Mutex::new(inner), deadline, submitted: Instant::now(), has_own_calls, trace: trace::current() }), all)
+        (Arc::new(Self { inner: Mutex::new(inner), deadline, submitted: Instant::now(), trace: trace::current() }), all)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Inner<A>> {

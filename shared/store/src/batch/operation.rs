@@ -7,12 +7,13 @@ use dedup_core::{Digest, Topic};
 
 use crate::home::filter_set::FilterSet;
 use crate::metrics::StoreMetrics;
-use crate::postgres::{CallError, CallResult, CommittedWrite, Identity};
+use crate::postgres::{CallError, CallResult, CommittedWrite, Identity, SegmentStatements};
 use crate::rejection::RejectionKind;
 
 /// What an operation needs besides its requests.
 pub struct Call<'a, S> {
     pub client: &'a Client,
+    pub statements: &'a SegmentStatements,
     pub identity: &'a Identity,
     /// The home does nothing after this time on its clock.
     pub not_after_ms: i64,
@@ -20,6 +21,8 @@ pub struct Call<'a, S> {
     pub filters: &'a FilterSet,
     /// Whether large requests of any topic may be in the call. It must then not wait for locked keys one by one.
     pub is_shared: bool,
+    /// Whether it retries keys that another transaction had locked.
+    pub has_locked_keys: bool,
     pub state: &'a S,
 }
 
@@ -28,7 +31,7 @@ pub enum Reply<R> {
     Done(R),
     /// Another transaction has locked the key.
     Locked(LockHolder),
-    /// A call with [`Call::is_shared`] has met a locked key or a changed topic, which may be another request's.
+    /// The call has left the request for a retry, because of a locked key or a changed topic that may be another request's.
     Blocked,
     Rejected(RejectionKind),
 }
@@ -66,10 +69,6 @@ pub trait Operation: Send + Sync + 'static {
     /// Whether only a locked key can make the request slow, and its call then replies [`Reply::Blocked`].
     /// Large requests of different topics share a call only if so.
     fn can_share(_: &Self::Request) -> bool {
-        false
-    }
-    /// Whether one caller's requests are cheaper in calls that they share with no other caller.
-    fn prefers_own_calls(_: &[Self::Request]) -> bool {
         false
     }
     /// Prepares the statement, which takes a round trip once per connection.

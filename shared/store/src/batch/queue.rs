@@ -53,7 +53,7 @@ impl<W: Operation> Queue<W> {
         if !backlog.try_add(count, home.health.last_change_after_outage()) {
             return reject(Rejection::not_applied(RejectionKind::Overloaded));
         }
-        let (job, done) = Job::new(count, wait.deadline, W::prefers_own_calls(&requests));
+        let (job, done) = Job::new(count, wait.deadline);
         let large_topic = large_topic::<W>(&requests);
         let items = requests.into_iter().enumerate().map(|(index, request)| Item::new(request, Arc::clone(&job), index, wait, large_topic));
         if self.items.send(items.collect()).is_err() {

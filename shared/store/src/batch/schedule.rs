@@ -51,10 +51,6 @@ pub trait Waiting {
     fn call_type(&self) -> CallType;
     /// The work that it brings into its call, in keys.
     fn size(&self) -> usize;
-    /// A number that identifies its caller's batch, if that should not share a call with another caller's.
-    fn unshared_batch(&self) -> Option<usize> {
-        None
-    }
     /// Whether several requests for its digest may be sent in one call.
     fn allows_equal_keys(&self) -> bool;
     fn deadline(&self) -> Instant;
@@ -299,9 +295,6 @@ impl<I: Waiting> Schedule<I> {
             } else if *call_type.get_or_insert(item.call_type()) != item.call_type() {
                 deferred.insert(digest);
                 later.push(item);
-            } else if entries.first().is_some_and(|first| first.leader.unshared_batch() != item.unshared_batch()) {
-                later.push(item);
-                break;
             } else {
                 keys += item.size();
                 at.insert(digest, entries.len());

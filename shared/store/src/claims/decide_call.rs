@@ -1,23 +1,20 @@
-//! The SQL call for checks and claims: `dedup.decide_v4` in `functions/api/decide_batch.sql`, or `dedup.fallback_decide_v1` in a home that
-//! decides in place of the key's own.
+//! The call for checks and claims: [`DECIDE`], or `dedup.fallback_decide_v1` in a home that decides in place of the key's own.
 //!
 //! A key is sent as its digest (hash). To grant it is to store its record and return `first`.
-//!
-//! A topic is "verified" once the home has checked that this instance has its current settings. The home then returns a version of its own
-//! state, and skips that check for later calls that send the same version (`verified.rs`).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use deadpool_postgres::Client;
-use dedup_core::{Digest, Fence, Fingerprint, KeepKey, Record, Tier, Topic, TopicPolicy, Verdict, Window, decode_time};
+use dedup_core::{Digest, Fence, Fingerprint, KeepKey, Record, Tier, Topic, TopicPolicy, Verdict, decode_time};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Row};
+use uuid::Uuid;
 
+use super::direct::{Call, DECIDE, Response};
+use super::home_state::{HomeState, KnownState, TopicState};
 use super::request::HomeRequest;
 use super::response_rows::{StoredRows, is_blocked, query, read_record, read_result, sparse};
-use super::verified::{VerifiedState, Version};
-use crate::batch::operation::{self, LockHolder, Operation, Reply};
+use crate::batch::operation::{LockHolder, Operation, Reply};
 use crate::claims::decision::Decision;
 use crate::home::filter_set::FilterHits;
 use crate::metrics::StoreMetrics;
@@ -26,12 +23,6 @@ use crate::postgres::{CallError, CallResult, CommittedWrite, ReadPosition};
 use crate::rejection::RejectionKind;
 use crate::tools::sabotage;
 
-const DECIDE: &str = "SELECT * FROM dedup.decide_v4(
-    p_home => $1, p_secret => $2, p_not_after => $3, p_topics => $4, p_revisions => $5, p_filters => $6, p_candidates => $7,
-    p_locations => $8, p_digests => $9, p_request_hashes => $10, p_windows => $11, p_fingerprints => $12, p_topic_of => $13,
-    p_leases => $14, p_first_until => $15, p_keep_until => $16, p_groups => $17, p_keys => $18, p_owners => $19,
-    p_version => $20, p_server_start => $21, p_incarnation => $22, p_topic_ids => $23, p_last_grant => $24, p_keeps_keys => $25,
-    p_is_shared => $26, p_expects_new => $27) /* dedup: decide */";
 /// The statement builds the rows from arrays, because the driver would need five round trips to learn a composite type.
 const FALLBACK_DECIDE: &str = "SELECT * FROM dedup.fallback_decide_v1(
     p_home => $1, p_secret => $2, p_not_after => $3, p_topics => $4, p_revisions => $5, p_filters => $6, p_candidates => $7,
@@ -40,12 +31,6 @@ const FALLBACK_DECIDE: &str = "SELECT * FROM dedup.fallback_decide_v1(
         unnest($14::bigint[]), unnest($15::bigint[]), unnest($16::bigint[]),
         unnest($17::text[]), unnest($18::text[]), unnest($19::text[]))::dedup.request),
     p_for => $20) /* dedup: decide */";
-
-/// A call skips the search for existing records once the last `PROBE_UNTIL_CALLS` × (its size) keys were all new. The search costs a
-/// quarter as much as the insert. If the call has a duplicate after all, the home repeats the insert, and the count restarts.
-const PROBE_UNTIL_CALLS: usize = 16;
-/// A caller's batch of this many claims gets its own call. That costs less than the later clean-up that it avoids (`prefers_own_calls`).
-const OWN_CALL_FROM: usize = 64;
 
 /// What the home did with a key. `functions/base/codes.sql` explains each code.
 pub mod kind {
@@ -59,48 +44,12 @@ pub mod kind {
     pub const ELSEWHERE: i32 = 8;
 }
 
-type Call<'a> = operation::Call<'a, State>;
-
-/// What earlier calls have shown about a home.
-#[derive(Default)]
-pub struct State {
-    verified: VerifiedState<VerifiedTopic>,
-    new_keys_in_a_row: AtomicUsize,
-}
-
-impl State {
-    fn count_new_keys(&self, new: usize, all: usize) {
-        if new == all {
-            self.new_keys_in_a_row.fetch_add(new, Ordering::Relaxed);
-        } else {
-            self.new_keys_in_a_row.store(0, Ordering::Relaxed);
-        }
-    }
-}
-
-#[derive(Debug, Clone, Copy)]
-struct VerifiedTopic {
-    /// Changes with every change of the home's copy of the topic.
-    revision: i64,
-    id: i32,
-    /// No record of the topic expires after this time. The home keeps this bound in `dedup.topic_use`, to know if the topic can be deleted.
-    used_until_ms: i64,
-}
-
-impl VerifiedTopic {
-    /// Returns the last time at which a key with this window can be granted and still expire by `used_until_ms`. After that, the home must
-    /// raise the bound.
-    fn last_grant_ms(self, window: Window) -> i64 {
-        if self.used_until_ms == i64::MAX { i64::MAX } else { self.used_until_ms - window.to_stored() }
-    }
-}
-
 pub struct Decide;
 
 impl Operation for Decide {
     type Request = HomeRequest;
     type Response = Decision;
-    type State = State;
+    type State = KnownState;
 
     const NAME: &'static str = "decide";
 
@@ -125,44 +74,24 @@ impl Operation for Decide {
         request.key_home.is_none()
     }
 
-    /// The home stores the groups, keys and owners of a call's claims together, several to a row. Such a row is deleted at once only if one
-    /// call completes all its claims. Otherwise `text_sweep.rs` deletes it later, which costs about as much as the claims did.
-    fn prefers_own_calls(requests: &[HomeRequest]) -> bool {
-        requests.len() >= OWN_CALL_FROM && requests[0].lease_ms.is_some()
-    }
-
     async fn prepare(client: &Client) -> Result<(), CallError> {
-        prepare(client, DECIDE).await.map(drop)
+        prepare(client, DECIDE.general).await.map(drop)
     }
 
     async fn call(call: &Call<'_>, requests: &[&HomeRequest]) -> Result<CallResult<Vec<Reply<Decision>>>, CallError> {
         let hits = call.filters.probe(requests.iter().map(|request| &request.digest));
-        let topics = CallTopics::new(requests);
-        let (last, rows) = send(call, requests, &topics, &hits).await?;
+        let (Response { last, rows, is_direct }, origin_ms) = send(call, requests, &hits).await?;
         let replies = |read_position| {
-            if is_blocked(&last)? {
-                return Ok(requests.iter().map(|_| Reply::Blocked).collect());
-            }
-            let fences: Vec<Option<i64>> = array(&last, "fences")?;
-            let (new_keys, is_new) = (fences.iter().flatten().count(), |item: &&usize| matches!(fences.get(**item), Some(Some(_))));
-            call.filters.count_new_keys(new_keys, hits.items.iter().filter(is_new).count());
-            let mut done = StoredRows::default();
-            if requests[0].key_home.is_none() {
-                topics.remember(call, &last)?;
-                call.state.count_new_keys(new_keys, requests.len());
-                done = StoredRows::read(&last, "done")?;
-            }
-            let (now_ms, origin_ms) = (last.try_get("at_ms")?, last.try_get("origin_ms")?);
-            // To keep the response small, a new key has only a fence (fencing token), and a duplicate without a stored result has only an
-            // entry in `done`. Every other key has a row.
-            let reply = |(item, request): (usize, &&HomeRequest)| match (fences.get(item)?, &rows[item]) {
-                (Some(fence), _) => Some(Ok(Reply::Done(request.granted(Fence(*fence), now_ms, origin_ms, read_position)))),
-                (None, Some(row)) => Some(read_reply(row, request, read_position)),
-                (None, None) => {
-                    let record = Arc::new(done_record(done.get(item)?, origin_ms)?);
-                    Decision::unchanged(request.digest, &record, &request.terms(), now_ms, Tier::Warm, read_position)
-                        .map(Reply::Done)
-                        .map(Ok)
+            let direct = if is_direct { Settled::read(&last, requests.len(), origin_ms)? } else { Settled::default() };
+            let general = Settled::read_general(&last)?;
+            let (is_blocked, is_new) = (is_blocked(&last)?, |item: &usize| direct.fence(*item).or(general.fence(*item)).is_some());
+            call.filters.count_new_keys((0..requests.len()).filter(is_new).count(), hits.items.iter().copied().filter(is_new).count());
+            let reply = |(item, request): (usize, &&HomeRequest)| {
+                let settled = direct.decision(item, request, read_position).or_else(|| general.decision(item, request, read_position));
+                match (settled, &rows[item]) {
+                    (Some(decision), _) => Some(Ok(Reply::Done(decision))),
+                    (None, Some(row)) => Some(read_reply(row, request, read_position)),
+                    (None, None) => is_blocked.then_some(Ok(Reply::Blocked)),
                 }
             };
             requests.iter().enumerate().map_while(reply).collect()
@@ -213,32 +142,23 @@ impl<'a> CallTopics<'a> {
         Self { policies, indexes }
     }
 
-    /// Returns what the home has verified, if that includes the revision of every topic.
-    fn verified(&self, call: &Call<'_>) -> Option<(Version, Vec<VerifiedTopic>)> {
-        let (version, topics) = call.state.verified.get(call.identity, self.policies.iter().map(|policy| &policy.topic))?;
-        topics.iter().zip(&self.policies).all(|(topic, policy)| topic.revision == policy.revision).then_some((version, topics))
-    }
-
-    /// Remembers the topics if the call's last row says that it has verified them.
-    fn remember(&self, call: &Call<'_>, last: &Row) -> Result<(), Error> {
-        let Some(used_until) = last.try_get::<_, Option<Vec<i64>>>("used_until")? else { return Ok(()) };
-        let topics = self.policies.iter().zip(array(last, "topic_ids")?).zip(used_until);
-        let topics =
-            topics.map(|((policy, id), used_until_ms)| (&policy.topic, VerifiedTopic { revision: policy.revision, id, used_until_ms }));
-        call.state.verified.remember(call.identity, last, topics)
+    /// Returns the home's state and its copies of the topics, if the direct statement can use them: the copies are those that the requests
+    /// have used, and the probed Bloom filters cover all of the home's older keys.
+    fn direct_state(&self, call: &Call<'_>, filters: &[Uuid]) -> Option<(i32, Arc<HomeState>, Vec<TopicState>)> {
+        let (home, topics) = call.state.get(call.identity, self.policies.iter().map(|policy| &policy.topic))?;
+        let is_current = topics.iter().zip(&self.policies).all(|(topic, policy)| topic.revision == policy.revision && topic.revision > 0);
+        let is_covered = home.filter_ids.iter().all(|id| id.is_some_and(|id| filters.contains(&id)));
+        Some((home.segment.filter(|_| is_current && is_covered)?, home, topics))
     }
 }
 
-async fn send(
-    call: &Call<'_>,
-    requests: &[&HomeRequest],
-    topics: &CallTopics<'_>,
-    hits: &FilterHits<'_>,
-) -> Result<(Row, Vec<Option<Row>>), CallError> {
+/// Returns the response, and the base time of the rows that the direct statement has read or written.
+async fn send(call: &Call<'_>, requests: &[&HomeRequest], hits: &FilterHits<'_>) -> Result<(Response, i64), CallError> {
+    let topics = CallTopics::new(requests);
     let key_home = requests[0].key_home.as_ref().map(|home| home.name.as_str());
     // A fallback home needs every key for its journal, the list of grants that it must deliver to the key's home.
     let sends_key = |request: &HomeRequest| key_home.is_some() || request.topic.keep_key != KeepKey::Never;
-    let common: [&(dyn ToSql + Sync); 19] = [
+    let params: [&(dyn ToSql + Sync); 20] = [
         &call.identity.home_id,
         &call.identity.secret_id,
         &call.not_after_ms,
@@ -258,29 +178,82 @@ async fn send(
         &sparse(requests, |r| Some(r.readable.as_ref()?.group.as_str())),
         &sparse(requests, |r| Some(r.readable.as_ref().filter(|_| sends_key(r))?.key.as_str())),
         &sparse(requests, |r| r.readable.as_ref()?.owner.as_deref()),
+        if key_home.is_some() { &key_home } else { &call.is_shared },
     ];
     if key_home.is_some() {
-        return query(call.client, FALLBACK_DECIDE, &[&common[..], &[&key_home]].concat(), requests.len()).await;
+        let (last, rows) = query(call.client, FALLBACK_DECIDE, &params, requests.len()).await?;
+        return Ok((Response { last, rows, is_direct: false }, 0));
     }
-    let (version, verified) = topics.verified(call).unzip();
-    let last_grant_ms = |verified: &Vec<VerifiedTopic>| {
-        requests.iter().zip(&topics.indexes).map(|(request, index)| verified[*index].last_grant_ms(request.window)).min()
+    let Some((segment, home, states)) = topics.direct_state(call, hits.filters) else {
+        return Ok((DECIDE.send(call, &params, None, requests.len()).await?, 0));
     };
-    let own: [&(dyn ToSql + Sync); 8] = [
-        &version.map(|version| version.id),
-        &version.map(|version| version.server_start),
-        &version.map(|version| version.incarnation),
-        &verified.as_ref().map(|verified| verified.iter().map(|topic| topic.id).collect::<Vec<_>>()),
-        &verified.as_ref().and_then(last_grant_ms),
-        &sparse(&topics.policies, |policy| (policy.keep_key == KeepKey::Always).then_some(true)),
-        &call.is_shared,
-        &(call.state.new_keys_in_a_row.load(Ordering::Relaxed) >= requests.len() * PROBE_UNTIL_CALLS),
+    let with_topics = || requests.iter().zip(topics.indexes.iter().map(|index| states[*index]));
+    // The general function stores kept keys, applies minimum expiries, and searches older segments and archives.
+    let mut grantable: Vec<_> =
+        with_topics().map(|(r, topic)| (!topic.keeps_keys && r.limits.keep_until_ms.is_none()).then_some(r.digest.0)).collect();
+    hits.items.iter().for_each(|item| grantable[*item] = None);
+    let topic_ids: Vec<_> = with_topics().map(|(r, topic)| r.lease_ms.map(|_| topic.id)).collect();
+    let last_grant_ms = with_topics()
+        .flat_map(|(r, topic)| [topic.last_grant_ms(r.window), r.limits.first_until_ms.map_or(i64::MAX, |until| until - 1)])
+        .fold(call.not_after_ms, i64::min);
+    let more: [&(dyn ToSql + Sync); 8] = [
+        &home.version,
+        &home.server_start(),
+        &home.incarnation,
+        &home.origin_ms,
+        &home.fence_prefix,
+        &grantable,
+        &topic_ids.iter().any(Option::is_some).then_some(&topic_ids),
+        &last_grant_ms,
     ];
-    query(call.client, DECIDE, &[&common[..], &own].concat(), requests.len()).await
+    Ok((DECIDE.send(call, &params, Some((segment, &more)), requests.len()).await?, home.origin_ms))
 }
 
-/// Decodes a completed record from `dedup.batch_decision_row.done`. Its times are offsets from the base time `origin_ms`. `expires` is the
-/// end of its window, `ends` the time of completion, and `meta` holds its state, flags and attempt number.
+/// The keys that have no row in the response, which keeps it small: new keys, and duplicates without a stored result.
+#[derive(Default)]
+struct Settled {
+    /// By request, the fence (fencing token) of a new key.
+    fences: Vec<Option<i64>>,
+    done: StoredRows<8>,
+    now_ms: i64,
+    origin_ms: i64,
+}
+
+impl Settled {
+    fn read(last: &Row, requests: usize, origin_ms: i64) -> Result<Self, Error> {
+        let mut fences = vec![None; requests];
+        for (position, fence) in array::<i32>(last, "direct_items")?.into_iter().zip(array(last, "direct_fences")?) {
+            if let Some(slot) = usize::try_from(position - 1).ok().and_then(|item| fences.get_mut(item)) {
+                *slot = Some(fence);
+            }
+        }
+        let now_ms = last.try_get::<_, Option<i64>>("direct_ms")?.unwrap_or_default();
+        Ok(Self { fences, done: StoredRows::read(last, "done")?, now_ms, origin_ms })
+    }
+
+    fn read_general(last: &Row) -> Result<Self, Error> {
+        let fences: Vec<Option<i64>> = array(last, "fences")?;
+        if fences.is_empty() {
+            return Ok(Self::default());
+        }
+        Ok(Self { fences, done: StoredRows::default(), now_ms: last.try_get("at_ms")?, origin_ms: last.try_get("origin_ms")? })
+    }
+
+    fn fence(&self, item: usize) -> Option<Fence> {
+        self.fences.get(item).copied().flatten().map(Fence)
+    }
+
+    fn decision(&self, item: usize, request: &HomeRequest, read_position: ReadPosition) -> Option<Decision> {
+        if let Some(fence) = self.fence(item) {
+            return Some(request.granted(fence, self.now_ms, self.origin_ms, read_position));
+        }
+        let record = Arc::new(done_record(self.done.get(item)?, self.origin_ms)?);
+        Decision::unchanged(request.digest, &record, &request.terms(), self.now_ms, Tier::Warm, read_position)
+    }
+}
+
+/// Decodes a completed record from the column `done`. Its times are offsets from the base time `origin_ms`. `expires` is the end of its
+/// window, `ends` the time of completion, and `meta` holds its state, flags and attempt number.
 fn done_record([_, fence, request_hash, fingerprint, first_seen, expires, ends, meta]: [i64; 8], origin_ms: i64) -> Option<Record> {
     let time = |stored: i64| Some(decode_time(origin_ms, stored.try_into().ok()?));
     record(fence, request_hash, fingerprint.try_into().ok()?, time(first_seen)?, time(expires)?, time(ends)?, meta.try_into().ok()?, None)

@@ -9,9 +9,10 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Row};
 use uuid::Uuid;
 
-use super::complete_call::{COMPLETE, Call, Retention, complete};
+use super::complete_call::complete;
+use super::direct::{COMPLETE, Call};
+use super::home_state::KnownState;
 use super::response_rows::{query, read_record, sparse};
-use super::verified::VerifiedState;
 use super::verify::{self, Verifier};
 use crate::batch::operation::{LockHolder, Operation, Reply};
 use crate::claims::finish::{FinishOp, FinishOutcome};
@@ -109,7 +110,7 @@ pub struct Finish;
 impl Operation for Finish {
     type Request = FinishRequest;
     type Response = FinishOutcome;
-    type State = VerifiedState<Retention>;
+    type State = KnownState;
 
     const NAME: &'static str = "finish";
 
@@ -136,7 +137,7 @@ impl Operation for Finish {
     }
 
     async fn prepare(client: &Client) -> Result<(), CallError> {
-        tokio::try_join!(prepare(client, COMPLETE), prepare(client, FINISH)).map(drop)
+        tokio::try_join!(prepare(client, COMPLETE.general), prepare(client, FINISH)).map(drop)
     }
 
     async fn call(call: &Call<'_>, requests: &[&FinishRequest]) -> Result<CallResult<Vec<Reply<FinishOutcome>>>, CallError> {

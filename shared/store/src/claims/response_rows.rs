@@ -14,14 +14,18 @@ pub fn sparse<'a, R, T>(requests: &'a [R], value: impl Fn(&'a R) -> Option<T>) -
     requests.iter().any(|request| value(request).is_some()).then(|| requests.iter().map(value).collect())
 }
 
-/// Whether a call with large requests of several topics has met a locked key. Its requests that got no result were not applied.
+/// Whether a call has left requests for a retry. Those that got no result were not applied.
 pub fn is_blocked(call: &Row) -> Result<bool, Error> {
     Ok(call.try_get::<_, &str>("status")? == BLOCKED)
 }
 
 /// Runs a call. Returns the row that describes the call, and the row of each request if it has one.
 pub async fn query(client: &Client, sql: &str, params: Params<'_>, requests: usize) -> Result<(Row, Vec<Option<Row>>), CallError> {
-    let mut rows = client.query(&prepare(client, sql).await?, params).await.map_err(classify)?;
+    split_rows(client.query(&prepare(client, sql).await?, params).await.map_err(classify)?, requests)
+}
+
+/// Returns the last row, which describes the call, and the others by request.
+pub fn split_rows(mut rows: Vec<Row>, requests: usize) -> Result<(Row, Vec<Option<Row>>), CallError> {
     let call = confirmed(rows.pop().ok_or_else(mismatched_response)?)?;
     let mut items = vec![None; requests];
     for row in rows {

@@ -9,8 +9,8 @@ use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
 use super::Claims;
-use super::complete_call::Call;
 use super::decision::Decision;
+use super::direct::Call;
 use super::finish::{FinishOp, FinishOutcome};
 use super::finish_call::FinishRequest;
 use super::request::Request;

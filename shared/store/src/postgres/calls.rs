@@ -45,7 +45,7 @@ pub struct CallResult<T> {
     pub home_ms: i64,
 }
 
-/// The status of a call that combines large requests of several topics, and has met a locked key. It may have applied some of its requests.
+/// The status of a call that has left requests for a retry, for example because of a locked key. It may have applied the others.
 pub const BLOCKED: &str = "blocked";
 
 impl<T> CallResult<T> {

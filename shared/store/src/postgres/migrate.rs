@@ -9,7 +9,6 @@ use tokio_postgres::{Client, Transaction};
 use super::AdvisoryLock;
 use super::connect::{ConnectError, connect_once};
 use super::functions::{self, SCHEMA_VERSION, functions_digest};
-use super::hello::CLIENT_VERSION;
 use super::preflight::obstacle;
 use super::roles::{Access, RESTORE_DEFAULT_PRIVILEGES};
 use super::running::running_programs;
@@ -22,10 +21,10 @@ const FIRST_RELEASE_DATA: &str = include_str!("../../upgrades/21d8ba1_data.sql")
 /// The grants that an owner-only home has skipped.
 const TABLE_GRANTS: &str = include_str!("../../upgrades/separate_roles.sql");
 
-/// The oldest program that can use a home at [`SCHEMA_VERSION`]: the previous release.
-const MIN_CLIENT: i32 = CLIENT_VERSION - 1;
-/// The previous release's schema version. The programs that serve an older home must stop before it is migrated.
-const PREVIOUS_SCHEMA: i32 = 69;
+/// The oldest program that can use a home at [`SCHEMA_VERSION`].
+const MIN_CLIENT: i32 = 4;
+/// The oldest schema version whose programs can use this one. Those that serve an older home must stop before it is migrated.
+const LIVE_UPGRADE_FROM: i32 = 72;
 /// The last schema version whose baseline (the first migration) revoked the owner's default privileges in the whole database.
 const LAST_TO_REVOKE_DEFAULTS: i32 = 44;
 
@@ -44,13 +43,13 @@ pub enum MigrateError {
     /// A newer binary has migrated the home.
     #[error(
         "the database has schema version {found}, newer than this binary's {SCHEMA_VERSION}; use the newer binary. \
-         A migration cannot be undone, but `dedup serve` of the release before it can keep running"
+         A migration cannot be undone"
     )]
     NewerHome {
         /// The home's schema version.
         found: i32,
     },
-    /// Programs of a release before the previous one are connected.
+    /// Programs that cannot use the new schema are connected.
     #[error(
         "this home has schema version {schema}, which is too old for a live upgrade, and is still in use by {}; \
          stop the instances of all regions and this home's janitors, and migrate again. The home was not changed",
@@ -151,7 +150,7 @@ impl Plan {
     /// Whether the home's instances and janitors must stop first.
     #[must_use]
     pub fn needs_downtime(&self) -> bool {
-        !self.new_home && self.schema < PREVIOUS_SCHEMA
+        !self.new_home && self.schema < LIVE_UPGRADE_FROM
     }
 }
 

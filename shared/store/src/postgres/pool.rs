@@ -11,6 +11,7 @@ use tokio_postgres::{Client, Config};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::connect::Session;
+use super::segment_statements::SegmentStatements;
 use super::target::PgTarget;
 
 /// Opens connections for the pool and counts the server's warnings.
@@ -54,6 +55,7 @@ pub struct Connections {
 /// A connection that has been taken from the pool. It is closed when it is dropped, and never returned.
 pub struct Connection {
     object: Option<Object>,
+    pub statements: SegmentStatements,
     calls: AtomicUsize,
     slot: usize,
 }
@@ -117,7 +119,8 @@ impl Connections {
         }
         let timeout = Some(timeout);
         let object = self.pool.timeout_get(&Timeouts { wait: timeout, create: timeout, recycle: timeout }).await?;
-        let connection = Arc::new(Connection { object: Some(object), calls: AtomicUsize::new(1), slot });
+        let connection =
+            Arc::new(Connection { object: Some(object), statements: SegmentStatements::default(), calls: AtomicUsize::new(1), slot });
         let mut open = self.open.lock().expect("the lock is not poisoned");
         if let Some(entry) = open.get_mut(slot) {
             *entry = Some(Arc::clone(&connection));

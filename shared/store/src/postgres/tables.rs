@@ -47,6 +47,7 @@ const FILES: &[(&str, &str)] = migration_files![
     "V33__standby_history",
     "V34__legacy_topics",
     "V35__filter_runs",
+    "V36__texts_in_claims",
 ];
 
 /// Converts the schema of release 0.1.0-alpha into the baseline migration's.

@@ -387,7 +387,7 @@ pub const FAULTS: &[Fault] = &[
     define("hot-key", "hundreds of concurrent requests use one key", |rig, _, _| callers::idle(rig).boxed())
         .with_mix(|mix| mix.requests_per_key = 12)
         .with_extra_load(|workload, _, round| callers::hot_key(workload, round).boxed()),
-    define("upgrade", "the documented upgrade: the home is migrated, then the instances are restarted in turn", |rig, _, _| {
+    define("upgrade", "a live upgrade: the home is migrated, then the instances are restarted in turn", |rig, _, _| {
         procedures::upgrade(rig).boxed()
     }),
     define("restore", "the documented restore: the home is lost, and recovered from a backup and the archived WAL", |rig, rng, _| {

@@ -24,13 +24,13 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "loser-is-first",
         description: "an insert that changed zero rows is treated as a grant",
         fault: "none",
-        edits: &[("insert_records", "WHERE request.digest IS NOT NULL;", "WHERE request.digest IS NOT NULL ON CONFLICT DO NOTHING;")],
+        edits: &[("insert_records", "p_owners, p_replaced);", "p_owners, p_replaced) ON CONFLICT DO NOTHING;"), ("find_existing", "IF v_found IS NULL AND p_to_judge IS NULL THEN", "IF true THEN")],
     },
     Sabotage {
         name: "rotation-without-lock",
         description: "claims do not take the rotation lock",
         fault: "rotation-long",
-        edits: &[("lock_layout", "pg_advisory_xact_lock_shared(dedup.lock_class(), dedup.layout_lock_id()) IS NOT NULL", "true")],
+        edits: &[("lock_layout", "pg_advisory_xact_lock_shared(dedup.lock_class(), dedup.layout_lock_id()) IS NOT NULL", "true"), ("layout_lock_holders", "l.mode = 'RowExclusiveLock'", "false")],
     },
     Sabotage {
         name: "rotation-without-waiting",
@@ -76,7 +76,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "own-claim-unknown",
         description: "the request id of a grant is not stored",
         fault: "ack-eater",
-        edits: &[("insert_records", "coalesce(request.request_hash,", "coalesce(request.request_hash # 1,")],
+        edits: &[("new_rows", "coalesce(request.request_hash,", "coalesce(request.request_hash # 1,")],
     },
     Sabotage {
         name: "archive-overlooked",
@@ -97,7 +97,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         fault: "none",
         edits: &[
             ("read_event_state", "IF v_found IS NULL THEN RETURN; END IF;", "RETURN;"),
-            ("insert_records", "WHERE request.digest IS NOT NULL;", "WHERE request.digest IS NOT NULL ON CONFLICT DO NOTHING;"),
+            ("insert_records", "p_owners, p_replaced);", "p_owners, p_replaced) ON CONFLICT DO NOTHING;"),
         ],
     },
     Sabotage {
@@ -231,7 +231,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "held-key-stalls",
         description: "a locked key blocks its whole batch",
         fault: "caller-tx",
-        edits: &[("decide_keys", "OR lock_not_available THEN", "THEN")],
+        edits: &[("decide_keys", "WHEN lock_not_available THEN", "WHEN division_by_zero THEN")],
     },
 ];
 

@@ -124,7 +124,7 @@ fn a_session_pooler_gets_the_session_settings() {
                   ASSERT current_setting('client_min_messages') = 'warning'; RETURN NULL; END $$;
                 ALTER ROLE dedup_svc SET client_min_messages = error;
                 ALTER ROLE dedup_svc SET synchronous_commit = off;
-                CREATE TRIGGER guard AFTER INSERT ON dedup.claims EXECUTE FUNCTION public.guard()";
+                CREATE TRIGGER guard AFTER INSERT ON dedup.claims FOR EACH ROW EXECUTE FUNCTION public.guard()";
             postgres.connect("postgres").await.batch_execute(guard).await.unwrap();
             let (own, pooled) = (format!("port={}", postgres.port()), format!("port={}", postgres.port_for("dedup_caller")));
             expect(&mut dedup(&testbed, &direct(postgres).replace(&own, &pooled), "", &["doctor"]), true, "LISTEN works").await;

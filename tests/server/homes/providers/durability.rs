@@ -15,7 +15,7 @@ const RECORD_COMMIT_LEVELS: &str = "
       INSERT INTO public.levels VALUES (session_user || ' ' || current_setting('synchronous_commit'));
       RETURN NULL;
     END $$;
-    CREATE TRIGGER record_level AFTER INSERT ON dedup.claims EXECUTE FUNCTION public.record_level();
+    CREATE TRIGGER record_level AFTER INSERT ON dedup.claims FOR EACH ROW EXECUTE FUNCTION public.record_level();
     COMMIT;
     CREATE TRIGGER record_level AFTER UPDATE ON dedup.segments EXECUTE FUNCTION public.record_level();
     COMMIT;

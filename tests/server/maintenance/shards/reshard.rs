@@ -347,13 +347,11 @@ fn slow_the_switch_waits_for_open_transactions_and_outdated_instances() {
 }
 
 #[test]
-fn claims_whose_texts_are_still_packed_keep_their_keys_and_owners() {
+fn claims_with_texts_in_their_rows_keep_their_keys_and_owners() {
     run(async {
         let testbed = prepared(&SHARDS, 1).await;
         let (url, owner) = (testbed.region("eu").instances[0].url(), testbed.region("eu").postgres.connect("dedup_owner").await);
-        // Holding the sweep's advisory lock keeps the texts packed.
-        owner.batch_execute("SELECT pg_advisory_lock(1684366453, 41)").await.unwrap();
-        let topic = topic(&url, "packed").await;
+        let topic = topic(&url, "texts").await;
         let claim_in_each_shard = async |name: &str| {
             let items = SHARDS.map(|shard| json!({"key": key_in(shard, name), "owner": shard}));
             let batch = json!({"items": items, "lease_ms": 600_000});
@@ -363,7 +361,9 @@ fn claims_whose_texts_are_still_packed_keep_their_keys_and_owners() {
         crash_at(&testbed, "reshard.copied").await;
         wait_for_homes(&url).await;
         claim_in_each_shard("during").await;
-        assert!(count(&testbed, "eu", "dedup.packed_texts").await > 0);
+        assert!(count(&testbed, "eu", "dedup.texts_in_rows").await > 0);
+        let direct = owner.query_one("SELECT direct_segment FROM dedup.layout_summary", &[]).await.unwrap();
+        assert_eq!(direct.get::<_, Option<i32>>(0), None, "the switch could not block an instance's own statement");
         stdout_of(&mut reshard(&testbed)).await;
         switched(&url, &topic, &key_in("eu2", "before"), "eu2").await;
 

@@ -94,7 +94,8 @@ async fn respond(
     let result = if wait_ms == 0 || policy.policies.mode == Mode::Observe || service.connections.is_over_limit() {
         decide(call, policy, request).await
     } else {
-        decide_and_wait(call, policy, request, wait_ms, caller_deadline).await
+        // The boxes keep these rare futures from enlarging that of every request.
+        Box::pin(decide_and_wait(call, policy, request, wait_ms, caller_deadline)).await
     };
     let result = match (result, verify_after_ms) {
         (Ok(decision), Some(after_ms)) if policy.policies.mode == Mode::Enforce => {

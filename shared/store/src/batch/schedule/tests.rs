@@ -15,7 +15,6 @@ struct TestItem {
     digest: Digest,
     request: i64,
     kind: u8,
-    unshared_batch: Option<usize>,
     caller: Rc<Caller>,
 }
 
@@ -46,10 +45,6 @@ impl Waiting for TestItem {
 
     fn size(&self) -> usize {
         1
-    }
-
-    fn unshared_batch(&self) -> Option<usize> {
-        self.unshared_batch
     }
 
     fn allows_equal_keys(&self) -> bool {
@@ -146,7 +141,7 @@ impl World {
             has_response: Cell::new(false),
         });
         self.submitted.push((digest, Rc::clone(&caller)));
-        TestItem { digest, request, kind, unshared_batch: None, caller }
+        TestItem { digest, request, kind, caller }
     }
 
     fn respond(&mut self, item: TestItem) {
@@ -343,18 +338,6 @@ fn a_request_does_not_pass_an_earlier_one_of_another_kind_for_its_key() {
         };
         assert_eq!(batch.entries.iter().map(|entry| entry.leader.request).collect::<Vec<_>>(), [0], "locked lane: {is_locked_lane}");
     }
-}
-
-#[test]
-fn an_unshared_batch_has_its_own_call_and_keeps_its_position() {
-    let mut world = World::new(Lanes { calls_max: 8, is_remote: true });
-    for (key, unshared_batch) in (0..).zip([None, None, Some(1), Some(1), Some(2), None]) {
-        let item = TestItem { unshared_batch, ..world.item(key, key.into(), 0, 5_000) };
-        world.schedule.enqueue(vec![item]);
-    }
-    let batches = std::iter::from_fn(|| world.schedule.next(world.lanes, world.now));
-    let calls: Vec<Vec<i64>> = batches.map(|batch| batch.entries.iter().map(|entry| entry.leader.request).collect()).collect();
-    assert_eq!(calls, [vec![0, 1], vec![2, 3], vec![4], vec![5]]);
 }
 
 #[test]

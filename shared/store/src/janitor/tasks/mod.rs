@@ -21,7 +21,6 @@ mod settle;
 mod split_filters;
 mod sweep_imports;
 mod sweep_moves;
-mod sweep_texts;
 mod task;
 mod trim_logs;
 mod trim_segments;
@@ -61,7 +60,6 @@ pub(super) fn cleanups() -> Vec<Box<dyn Runnable>> {
     vec![
         cleanup(forget_jobs::ForgetJobs),
         cleanup(paged_calls::PURGE_RESULTS),
-        cleanup(sweep_texts::SweepTexts::default()),
         cleanup(paged_calls::TRIM_HISTORIES),
         cleanup(paged_calls::SWEEP_DECISIONS),
         cleanup(paged_calls::REVIEW_ENTITIES),

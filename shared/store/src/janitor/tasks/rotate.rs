@@ -13,7 +13,7 @@ use crate::janitor::error::TaskError;
 use crate::janitor::layout::{Change, READER_WAIT_MS};
 
 /// Rows in a page of 8 KiB.
-const ROWS_PER_PAGE: i64 = 97;
+const ROWS_PER_PAGE: i64 = 88;
 
 const READ_OPEN_SEGMENT: &str = "
     SELECT s.segment_id, l.next_segment IS NOT NULL AS has_begun, $1::bigint - s.opened_at_ms AS age_ms,

@@ -31,10 +31,10 @@ pub fn owner_command(rig: &Rig, args: &[&str]) -> Command {
     command
 }
 
-/// Follows `docs/operate/upgrade.md`: marks the home as outdated, migrates it, and restarts the instances one at a time.
+/// An upgrade that needs no stop: marks the home's functions as outdated, migrates it, and restarts the instances one at a time.
 pub async fn upgrade(rig: &Rig) -> anyhow::Result<()> {
     let owner = rig.primary().connect("dedup_owner").await;
-    owner.batch_execute("UPDATE dedup.home SET schema = schema - 1, functions = 'older'").await?;
+    owner.batch_execute("UPDATE dedup.home SET functions = 'older'").await?;
     anyhow::ensure!(owner_command(rig, &["migrate"]).status().await?.success(), "the migration failed");
     for instance in rig.instances() {
         anyhow::ensure!(instance.sigterm_and_wait(STOPPED_WITHIN).await.success(), "{} did not exit cleanly", instance.name());

@@ -1,8 +1,6 @@
-//! The key, owner and note of a claim are the same whether its text is packed with others or has a row of its own.
+//! The key, owner and note of a claim are the same whether its text is in its own row or in `dedup.claim_texts`.
 
-use std::time::Duration;
-
-use dedup_testbed::{Testbed, wait_until};
+use dedup_testbed::Testbed;
 use serde_json::{Value, json};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -21,27 +19,26 @@ struct Home {
 }
 
 impl Home {
-    /// Claims `eu:0` to `eu:99` in one batch. Only `owner` can sweep, because it holds the sweep's lock.
+    /// Claims `eu:0` to `eu:99` in one batch.
     async fn start() -> Self {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let (url, owner) = (testbed.region("eu").instances[0].url(), testbed.region("eu").postgres.connect("dedup_owner").await);
-        owner.batch_execute("SELECT pg_advisory_lock(1684366453, 41)").await.unwrap();
-        let topic = topic(&url, "packed").await;
+        let topic = topic(&url, "texts").await;
         let items: Vec<Value> = (0..CLAIMS).map(|n| json!({"key": format!("eu:{n}"), "owner": format!("worker-{n}")})).collect();
         let batch = post(&url, &format!("/v1/topics/{topic}/claims/batch"), json!({"items": items, "lease_ms": 600_000})).await;
         let tokens = batch.body["results"].as_array().unwrap().iter().map(|result| result["claim_token"].as_str().unwrap().to_owned());
         Self { tokens: tokens.collect(), testbed, url, topic, owner }
     }
 
-    /// Sweeps all packed rows, as if they were old enough.
-    async fn sweep(&self) {
-        let sql = "UPDATE dedup.packed_texts SET packed_ms = 0; SELECT dedup.sweep_packed_texts_v1(0)";
-        self.owner.batch_execute(sql).await.unwrap();
+    /// Moves all texts out of the claims' rows, as a forget job does.
+    async fn move_texts(&self) {
+        self.owner.batch_execute("SELECT dedup.lock_and_index_claims(ARRAY(SELECT digest FROM dedup.claims))").await.unwrap();
     }
 
-    /// Returns the number of packed texts, and of those with a row of their own.
+    /// Returns the number of texts in the claims' rows, and in `dedup.claim_texts`.
     async fn stored(&self) -> (i64, i64) {
-        let sql = "SELECT (SELECT count(*) FROM dedup.packed_texts, unnest(digests)), (SELECT count(*) FROM dedup.claim_texts)";
+        let sql = "SELECT count(*) FILTER (WHERE num_nonnulls(topic_id, grp, key, owner) > 0), (SELECT count(*) FROM dedup.claim_texts)
+                     FROM dedup.claims";
         let row = self.owner.query_one(sql, &[]).await.unwrap();
         (row.get(0), row.get(1))
     }
@@ -68,7 +65,7 @@ fn running(numbers: impl Iterator<Item = usize>) -> Vec<String> {
 }
 
 #[test]
-fn claims_are_listed_alike_before_and_after_the_sweep() {
+fn claims_are_listed_alike_wherever_their_texts_are() {
     run(async {
         let home = Home::start().await;
         assert_eq!(home.stored().await, (100, 0));
@@ -79,15 +76,15 @@ fn claims_are_listed_alike_before_and_after_the_sweep() {
         let forced = json!({"key": "eu:3", "reason": "stuck"});
         assert_eq!(post(&home.url, &format!("/v1/topics/{}/records/force-release", home.topic), forced).await.status, 200);
 
-        for is_swept in [false, true] {
+        for is_moved in [false, true] {
             assert_eq!(home.listed("in_progress").await, running(4..CLAIMS));
             assert_eq!(home.listed("released").await, ["eu:1 worker-1 null", "eu:2 worker-2 timed out", "eu:3 worker-3 null"]);
             assert_eq!(claim(&home.url, &home.topic, json!({"key": "eu:50"})).await.is("in_progress").text("owner"), "worker-50");
             let done = post(&home.url, &format!("/v1/topics/{}/records/lookup", home.topic), json!({"key": "eu:0"})).await;
-            assert!(!done.body.to_string().contains("worker-0"), "swept: {is_swept}, {done:?}");
+            assert!(!done.body.to_string().contains("worker-0"), "moved: {is_moved}, {done:?}");
             let exported = home.owner.query_one("SELECT count(*), count(DISTINCT digest) FROM dedup.all_texts", &[]).await.unwrap();
             assert_eq!((exported.get::<_, i64>(0), exported.get::<_, i64>(1)), (99, 99));
-            home.sweep().await;
+            home.move_texts().await;
             assert_eq!(home.stored().await, (0, 99));
         }
         home.testbed.stop().await.unwrap();
@@ -106,43 +103,21 @@ fn a_batch_that_completes_together_leaves_no_text() {
 }
 
 #[test]
-fn an_instance_removes_the_packed_texts_of_claims_that_completed_one_by_one() {
+fn a_completion_erases_the_text_wherever_it_is() {
     run(async {
         let home = Home::start().await;
-        for token in &home.tokens {
-            assert_eq!(complete(&home.url, token).await.status, 200);
+        for (token, note) in home.tokens.iter().zip([None, None, Some("half done"), Some("half done")]) {
+            let extension = json!({"claim_token": token, "lease_ms": 600_000, "note": note});
+            assert_eq!(post(&home.url, "/v1/claims/extend", extension).await.status, 200);
         }
-        assert!(home.stored().await.0 > 90);
-        home.owner.batch_execute("SELECT pg_advisory_unlock_all()").await.unwrap();
-        wait_until("the texts are gone", Duration::from_secs(30), || async {
-            let stored = home.stored().await;
-            if stored == (0, 0) { Ok(()) } else { Err(format!("{stored:?}")) }
-        })
-        .await;
-        home.testbed.stop().await.unwrap();
-    });
-}
-
-/// If the sweep unpacked a claim that is being completed, its text would stay.
-#[test]
-fn an_open_completion_blocks_neither_its_neighbours_nor_the_sweep() {
-    run(async {
-        let home = Home::start().await;
-        let mut application = home.testbed.region("eu").postgres.connect("dedup_owner").await;
-        for commits in [false, true] {
-            let transaction = application.transaction().await.unwrap();
-            transaction.execute("SELECT dedup.complete($1)", &[&home.tokens[0]]).await.unwrap();
-            home.sweep().await;
-            assert_eq!(home.listed("in_progress").await, running(0..CLAIMS));
-            if commits {
-                for token in &home.tokens[1..] {
-                    assert_eq!(complete(&home.url, token).await.status, 200);
-                }
-                transaction.commit().await.unwrap();
+        assert_eq!(home.stored().await, (98, 2));
+        for (n, token) in home.tokens.iter().enumerate().rev() {
+            match n % 2 {
+                0 => assert_eq!(complete(&home.url, token).await.status, 200),
+                _ => assert_eq!(home.owner.execute("SELECT dedup.complete($1)", &[token]).await.unwrap(), 1),
             }
         }
-        home.sweep().await;
-        assert_eq!(home.stored().await, (0, 0));
+        assert_eq!((home.stored().await, home.listed("in_progress").await), ((0, 0), Vec::new()));
         home.testbed.stop().await.unwrap();
     });
 }
@@ -162,12 +137,12 @@ fn a_forget_job_finds_claims_from_before_the_topic_kept_its_keys() {
 }
 
 #[test]
-fn a_snapshot_from_before_the_sweep_cannot_leave_a_text_behind() {
+fn a_snapshot_from_before_a_text_moved_cannot_leave_it_behind() {
     run(async {
         let home = Home::start().await;
         let application = home.testbed.region("eu").postgres.connect("dedup_owner").await;
         application.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
-        home.sweep().await;
+        home.move_texts().await;
         let error = application.execute("SELECT dedup.complete($1)", &[&home.tokens[0]]).await.unwrap_err();
         assert_eq!(error.code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE));
         application.batch_execute("ROLLBACK; BEGIN ISOLATION LEVEL REPEATABLE READ").await.unwrap();
