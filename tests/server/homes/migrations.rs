@@ -224,8 +224,9 @@ fn a_program_that_is_too_old_for_the_schema_is_rejected() {
             let (session, call) = (postgres.connect(&format!("dedup_{user}")).await, format!("SELECT dedup.{function}()"));
             let error = session.batch_execute(&call).await.unwrap_err();
             assert!(error.as_db_error().unwrap().message().contains("upgrade this program"), "{call}: {error:?}");
-            // Release 0.5.0 states version 3.
-            assert!(session.batch_execute(&format!("SET dedup.client_version = 3; {call}")).await.is_err(), "{call}");
+            // Release 0.5.0 states version 3, and itself compares it with what `hello_v1` returns.
+            let is_served = session.batch_execute(&format!("SET dedup.client_version = 3; {call}")).await.is_ok();
+            assert_eq!(is_served, function == "hello_v1", "{call}");
             session.batch_execute(&format!("SET dedup.client_version = 4; {call}")).await.unwrap();
         }
     });
