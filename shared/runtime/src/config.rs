@@ -95,6 +95,7 @@ struct RawConfig {
     drain_ms: Option<i64>,
     allow_weak_durability: Option<bool>,
     pin_new_topics: bool,
+    removed_homes: Vec<String>,
     allowed_hosts: Vec<String>,
     allowed_origins: Vec<String>,
     log: log::RawLog,

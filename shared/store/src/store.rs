@@ -34,6 +34,8 @@ pub struct StoreSettings {
     pub deployment: Option<DeploymentId>,
     /// In the order of the routing table.
     pub homes: Vec<HomeSettings>,
+    /// The names of the homes that the deployment has given up with their keys.
+    pub removed_homes: Vec<String>,
     /// The in-process cache.
     pub local: LocalTier,
     /// The Redis cache, if configured.
@@ -60,9 +62,19 @@ struct Parts {
 impl Store {
     /// Starts the background tasks on the current runtime. They run until `stop`.
     pub fn start(table: Arc<HomeTable>, secret: Secret, settings: StoreSettings, metrics: &StoreMetrics, stop: &CancellationToken) -> Self {
-        let StoreSettings { region, instance, deployment, homes: home_settings, local, hot, keep_forgets, filter_bytes, state_dir } =
-            settings;
-        let homes = Homes::new(table, &home_settings, &region, metrics);
+        let StoreSettings {
+            region,
+            instance,
+            deployment,
+            homes: home_settings,
+            removed_homes,
+            local,
+            hot,
+            keep_forgets,
+            filter_bytes,
+            state_dir,
+        } = settings;
+        let homes = Homes::new(table, &home_settings, removed_homes, &region, metrics);
         let positions = PositionStore { directory: state_dir, hot: hot.clone() };
         let tiers = Arc::new(Tiers { homes: homes.clone(), local, hot, secret });
         let fallbacks = Fallbacks::start(&homes, stop);

@@ -270,8 +270,8 @@ pub(super) fn topics_problem(error: &TopicsError) -> Problem {
         TopicsError::HomesUnconfigured(homes) => {
             let mut problem = Problem::from_rejection(Rejection::not_applied(RejectionKind::HomeUnavailable));
             problem.detail = format!(
-                "the request needs the home {}, which this instance's configuration lacks; add it to [[homes]] and restart the instance, or \
-                 use another instance. Nothing was changed",
+                "the request needs the home {}, which this instance's configuration lacks; add it to [[homes]], or to removed_homes if it \
+                 is gone for good, and restart the instance. Nothing was changed",
                 homes.join(" and the home ")
             );
             problem.with("homes", homes.clone())

@@ -114,7 +114,7 @@ pub fn page(service: &Service, visitor: &Visitor, tab: Tab, content: &Markup) ->
                     @if !unconfigured.is_empty() {
                         p.notice.bad role="alert" {
                             "All lists and totals are incomplete, because this instance's configuration lacks the home "
-                            (unconfigured.join(" and the home ")) ". Add it, and restart the instance."
+                            (unconfigured.join(" and the home ")) ". Add it, or list it in removed_homes if it is gone for good, and restart the instance."
                         }
                     }
                     (content)

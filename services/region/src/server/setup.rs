@@ -177,6 +177,7 @@ pub fn build(
         instance: config.process.instance.clone(),
         deployment,
         homes: settings,
+        removed_homes: config.process.removed_homes.clone(),
         local: local.clone(),
         hot: hot.clone(),
         keep_forgets,

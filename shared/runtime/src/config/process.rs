@@ -35,6 +35,8 @@ pub struct ProcessConfig {
     pub allow_weak_durability: bool,
     /// `pin_new_topics`: new topics and state machines that name no region store all their keys in this one. Default false.
     pub pin_new_topics: bool,
+    /// `removed_homes`: the homes that were removed with their keys, so that no action or total needs them. Default: none.
+    pub removed_homes: Vec<String>,
     /// `allowed_hosts`: the `Host` values accepted without authentication, besides loopback names. `*` allows any. Default: none.
     pub allowed_hosts: Vec<String>,
     /// `allowed_origins`: the `Origin` values accepted without authentication, besides the service's own. `*` allows any. Default: none.
@@ -74,6 +76,7 @@ pub(super) fn check(raw: &RawConfig, check: &mut Checker) -> ProcessConfig {
         drain_ms: check.number("drain_ms", raw.drain_ms, 1_000, 0..=60_000),
         allow_weak_durability: raw.allow_weak_durability.unwrap_or(false),
         pin_new_topics: raw.pin_new_topics,
+        removed_homes: raw.removed_homes.clone(),
         allowed_hosts: names(
             "allowed_hosts",
             &raw.allowed_hosts,

@@ -64,8 +64,14 @@ pub struct Homes {
 
 impl Homes {
     /// `settings` has the order of the table.
-    pub(crate) fn new(table: Arc<HomeTable>, settings: &[HomeSettings], region: &str, metrics: &StoreMetrics) -> Self {
-        let (ownership, segments_changed) = (Arc::new(MapTracker::new(Arc::clone(&table))), Arc::new(Notify::new()));
+    pub(crate) fn new(
+        table: Arc<HomeTable>,
+        settings: &[HomeSettings],
+        removed: Vec<String>,
+        region: &str,
+        metrics: &StoreMetrics,
+    ) -> Self {
+        let (ownership, segments_changed) = (Arc::new(MapTracker::new(Arc::clone(&table), removed)), Arc::new(Notify::new()));
         let home = |((id, spec), settings): ((HomeId, &HomeSpec), &HomeSettings)| {
             let link = Arc::new(Link::new(settings.target.clone(), settings.connections));
             Arc::new(Home {

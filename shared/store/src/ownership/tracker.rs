@@ -23,6 +23,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct MapTracker {
     table: Arc<HomeTable>,
+    /// The map keeps a dropped prefix with its home, and only an operator knows that the home is gone for good.
+    removed_homes: Vec<String>,
     /// When this process first read any home's map. A home that was down before then is still awaited, because it may have started since.
     first_read: OnceLock<Instant>,
     homes: Vec<Flags>,
@@ -47,14 +49,14 @@ struct Flags {
 }
 
 impl MapTracker {
-    pub fn new(table: Arc<HomeTable>) -> Self {
+    pub fn new(table: Arc<HomeTable>, removed_homes: Vec<String>) -> Self {
         let known = Mutex::new(Known {
             map: OwnershipMap::default(),
             states: vec![None; table.len()],
             losses: vec![None; table.len()],
             opened_as: vec![String::new(); table.len()],
         });
-        Self { homes: table.iter().map(|_| Flags::default()).collect(), table, first_read: OnceLock::new(), known }
+        Self { homes: table.iter().map(|_| Flags::default()).collect(), table, removed_homes, first_read: OnceLock::new(), known }
     }
 
     fn flags(&self, home: HomeId) -> &Flags {
@@ -85,7 +87,7 @@ impl MapTracker {
     pub fn unconfigured_homes(&self) -> Vec<String> {
         let known = self.known();
         let owners: BTreeSet<&String> = known.map.prefixes().into_values().flatten().collect();
-        owners.into_iter().filter(|name| self.table.id_of(name).is_none()).cloned().collect()
+        owners.into_iter().filter(|name| self.table.id_of(name).is_none() && !self.removed_homes.contains(name)).cloned().collect()
     }
 
     /// Returns the home's possible loss that no operator has acknowledged.

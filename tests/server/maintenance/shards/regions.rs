@@ -99,7 +99,12 @@ fn slow_regions_are_removed_with_or_without_their_keys() {
             check(&url, name, json!({"key": key})).await.fails(422, "unknown-region");
         }
         assert_doctor_fails(&testbed, &dropped).await;
-        let deleted = call(reqwest::Method::DELETE, &url, &format!("/v1/topics/{dropped}"), None, &[]).await.unwrap();
+        let delete = async || call(reqwest::Method::DELETE, &url, &format!("/v1/topics/{dropped}"), None, &[]).await.unwrap();
+        assert!(delete().await.fails(503, "home-unavailable").text("detail").contains("removed_homes"));
+        let config = std::fs::read_to_string(eu.config_path()).unwrap();
+        std::fs::write(eu.config_path(), format!("removed_homes = [\"ap\"]\n{config}")).unwrap();
+        restart(eu).await;
+        let deleted = delete().await;
         assert!(deleted.status < 300, "{deleted:?}");
         stdout_of(&mut dedup(&testbed, &["doctor"])).await;
         assert_forgets_ignore_removed_regions(&testbed, &url, &t).await;
