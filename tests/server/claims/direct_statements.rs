@@ -214,6 +214,21 @@ fn p1_a_direct_insert_gets_a_higher_fence_than_a_grant_that_was_forgotten_meanwh
     });
 }
 
+#[test]
+fn requests_succeed_without_the_privileges_on_the_segment() {
+    run(async {
+        let testbed = without_caches(1).await;
+        let (url, admin) = (testbed.region("eu").instances[0].url(), testbed.region("eu").postgres.connect("postgres").await);
+        admin.batch_execute("REVOKE ALL ON dedup.claims_s1 FROM dedup_service").await.unwrap();
+        let topic = topic(&url, "revoked").await;
+        for n in 0..10 {
+            let first = claim(&url, &topic, json!({"key": format!("eu:{n}")})).await.is("first");
+            assert_eq!(complete(&url, &first.text("claim_token")).await.status, 200);
+        }
+        testbed.stop().await.unwrap();
+    });
+}
+
 /// P10: drawing a fence can write to the WAL, and the call would then wait for the disk and a standby.
 #[test]
 fn p10_a_direct_statement_with_only_duplicates_draws_no_fence() {

@@ -177,12 +177,12 @@ impl Statements {
     }
 }
 
-/// Returns `None` if the statement was rolled back because a key or table is locked, or its segment has been dropped. The general function handles
-/// both.
+/// Returns `None` if the statement was rolled back for a reason that does not stop the general function: a key or table is locked, or
+/// the segment has been dropped or has lost its privileges.
 async fn send_direct(call: &Call<'_>, statement: &Statement, params: Params<'_>) -> Result<Option<Vec<Row>>, CallError> {
     match call.client.query(statement, params).await {
         Ok(rows) => Ok(Some(rows)),
-        Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(None),
+        Err(error) if matches!(error.code(), Some(&SqlState::UNDEFINED_TABLE | &SqlState::INSUFFICIENT_PRIVILEGE)) => Ok(None),
         Err(error) => match classify(error) {
             CallError::NotApplied { is_retryable: true, .. } => Ok(None),
             error => Err(error),
