@@ -234,7 +234,7 @@ fn settings_are_exact_and_an_unreachable_home_makes_no_policy_outdated() {
         {
             page.has(&format!("<code>{setting}</code>"));
         }
-        visitor.open("/console/storage").await.has("about 97<small>estimated");
+        visitor.open("/console/storage").await.has("about 88<small>estimated");
     });
 }
 

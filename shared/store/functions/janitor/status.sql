@@ -39,7 +39,7 @@ CREATE OR REPLACE FUNCTION dedup.archive_bytes(p_archive dedup.archives) RETURNS
 
 -- Segments and archives, for operators. `partition` (the column `parted`) says whether a segment's
 -- tables exist, and `level` how often an archive was merged. The keys of a segment without a filter
--- are an estimate, at 97 rows per page.
+-- are an estimate, at 88 rows per page.
 CREATE OR REPLACE FUNCTION dedup.segments_v1(OUT place int, OUT state text, OUT from_ms bigint,
     OUT to_ms bigint, OUT keys bigint, OUT bytes bigint, OUT filter_id uuid, OUT filter_bytes bigint,
     OUT filter_keys bigint, OUT level int, OUT expires_ms bigint, OUT partition boolean)
@@ -47,7 +47,7 @@ CREATE OR REPLACE FUNCTION dedup.segments_v1(OUT place int, OUT state text, OUT 
   SET search_path = pg_catalog, pg_temp AS $$
   SELECT s.segment_id, CASE s.state WHEN 'next' THEN 'prepared' ELSE s.state END,
          coalesce(s.opened_at_ms, s.origin_ms), s.sealed_at_ms,
-         coalesce(f.keys, pg_relation_size(claims_table.heap) / 8192 * 97),
+         coalesce(f.keys, pg_relation_size(claims_table.heap) / 8192 * 88),
          pg_total_relation_size(claims_table.heap),
          f.filter_id, f.bytes, f.keys, NULL::int, NULL::bigint, s.parted
     FROM dedup.segments s
