@@ -84,6 +84,8 @@ fn slow_reset_sequences_lost_privileges_and_truncation_have_working_advice() {
     run(async {
         let testbed = Testbed::start(uncached(&["eu"])).await.unwrap();
         let t = topic(&url(&testbed), "mishaps").await;
+        // The keys that wait for the outage must not bring the restarted counter back to its noted value.
+        admin(&testbed, "SELECT setval('dedup.fence_counter', 1000000)").await;
         advance_position(&testbed, &t, "eu", "eu").await;
         admin(&testbed, "ALTER SEQUENCE dedup.fence_counter RESTART; ALTER SEQUENCE dedup.topics_topic_id_seq RESTART").await;
         let report = assert_outage(&testbed, &t, "value of sequence dedup.fence_counter").await;

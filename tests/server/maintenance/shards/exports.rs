@@ -145,7 +145,7 @@ fn slow_no_command_replaces_a_home_in_use_with_an_empty_database() {
         error_of(&mut command("raise-epoch"), &["another database", "Nothing was changed"]).await;
         let mut recover = command("recover");
         tokio::select! {
-            _ = error_of(&mut recover, &["another database is granting keys"]) => {}
+            _ = error_of(&mut recover, &["another database is still serving this home"]) => {}
             () = async { loop { advance_position(&testbed, &t, "eu", "us").await } } => {}
         }
         check(&url, &t, json!({"key": "eu:still-serving"})).await.is("first");
