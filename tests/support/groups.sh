@@ -14,10 +14,10 @@ print_group() {
 
     # Some of their tests depend on real timeouts, so no other suite runs beside them.
     server) echo rust rust-slow console ;;
-    ci-concurrent) echo conformance model java-client go typescript last-release jvm-unit held-race ;;
+    ci-concurrent) echo conformance model go typescript last-release jvm-unit held-race ;;
 
     extended-concurrent)
-        echo python-client spring-differential spring payments relay dist recipes brokers python-versions spring-traced operator manual
+        echo python-client java-client spring-differential spring payments relay dist recipes brokers python-versions spring-traced operator manual
         echo differential monitoring shop spring-old-boot spring-mariadb typescript-runtimes go-libraries kubernetes generated-clients
         echo charts compose openapi dashboards
         ;;
