@@ -62,10 +62,10 @@ impl From<legacy::Error> for BackendError {
 impl From<BackendError> for idempotency::Reply {
     fn from(error: BackendError) -> Self {
         let reason = error.reason();
-        if !matches!(error, BackendError::TruncatedBody) {
-            if let Some(suppressed) = FAILURE_LOG.admit() {
-                tracing::warn!(suppressed, error = %error, code = reason.code, "no response from the backend");
-            }
+        if !matches!(error, BackendError::TruncatedBody)
+            && let Some(suppressed) = FAILURE_LOG.admit()
+        {
+            tracing::warn!(suppressed, error = %error, code = reason.code, "no response from the backend");
         }
         match error {
             BackendError::TruncatedBody => Self::problem(reason, "the backend received part of the body"),

@@ -90,10 +90,10 @@ impl Drop for ReleaseGuard {
         let store = self.store.clone();
         watched::spawn_call("waiting-release", async move {
             let release = FinishOp::Release { kind: ReleaseKind::NotStarted, note: None };
-            if let Some(Err(rejection)) = store.claims().finish(vec![(token, release)], Instant::now() + RELEASE_TIMEOUT).await.pop() {
-                if let Some(suppressed) = FAILURE_LOG.admit() {
-                    tracing::warn!(suppressed, rejection = ?rejection.kind, "failed to release a disconnected caller's claim; its lease will expire");
-                }
+            if let Some(Err(rejection)) = store.claims().finish(vec![(token, release)], Instant::now() + RELEASE_TIMEOUT).await.pop()
+                && let Some(suppressed) = FAILURE_LOG.admit()
+            {
+                tracing::warn!(suppressed, rejection = ?rejection.kind, "failed to release a disconnected caller's claim; its lease will expire");
             }
         });
     }
