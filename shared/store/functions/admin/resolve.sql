@@ -2,8 +2,8 @@
 -- resolve marks one or many unfinished claims as succeeded, failed or to be retried.
 --
 -- A record is what the home stores under a key's digest (its hash); see base/record.sql. dedup.fact
--- is a decoded record, and dedup.found_record adds the row from which it was read. A claim's texts
--- (group, key, owner and note) are stored separately; see claims/texts.sql.
+-- is a decoded record, and dedup.found_record adds the row from which it was read. claims/texts.sql
+-- explains a claim's texts: its group, key, owner and note.
 
 -- Whether the action must name a fence if the key is held or running. These actions say that the
 -- work did not happen, which an operator can know only of an attempt that they have seen.

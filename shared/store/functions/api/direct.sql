@@ -1,7 +1,7 @@
 -- Supports the statements with which an instance grants new keys and completes claims itself
 -- (src/claims/direct.rs). They name the tables of the current segment, the partition of
 -- dedup.claims that receives new keys, and call no PL/pgSQL for an ordinary key, because entering
--- it costs as much as the write.
+-- it has a high fixed cost.
 --
 -- Such a statement relies on what request_state_v1 has told the instance, and checks only that the
 -- home's version (base/summary.sql) is still the same. It takes no layout lock, because its
