@@ -32,6 +32,7 @@ pub struct Statements {
 /// | `$28` | The last time at which the statement may grant a key |
 ///
 /// It inserts only if at least one key is new. Drawing a fence can write to the WAL, and a call with only duplicates must not wait for that.
+/// It then reads only the keys that it has not granted. The digests and `items` are sorted, so `width_bucket` is a binary search in them.
 pub const DECIDE: Statements = Statements {
     general: "/* dedup: decide */
         SELECT *, CASE status WHEN 'ok' THEN dedup.request_state_v1($1, $2, $4) END AS state
@@ -58,8 +59,9 @@ pub const DECIDE: Statements = Statements {
                  CASE WHEN granted = cardinality($9) THEN '{}' ELSE ARRAY(
                    SELECT unnest(ARRAY[width_bucket(digest, $9), fence, request_hash, fingerprint, first_seen, expires, ends, meta])
                      FROM dedup.claims_s{segment}
-                    WHERE digest = ANY ($9) AND dedup.is_done_row(meta, expires, dedup.t_in($24, now))
-                      AND (digest = ANY ($7) OR width_bucket(digest, $9) = ANY (items)) IS NOT TRUE) END AS done,
+                    WHERE digest = ANY (ARRAY(SELECT $9[item] FROM generate_subscripts($9, 1) item
+                                               WHERE (items[width_bucket(item, items)] = item OR $9[item] = ANY ($7)) IS NOT TRUE))
+                      AND dedup.is_done_row(meta, expires, dedup.t_in($24, now))) END AS done,
                  granted, dedup.is_confirmed() AS confirmed
             FROM (SELECT count(*) AS granted, array_agg(item) AS items, array_agg(fence) AS fences FROM granted) written
             LEFT JOIN home ON true)
