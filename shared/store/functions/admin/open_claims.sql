@@ -163,9 +163,9 @@ BEGIN
 END $$;
 
 -- Counts the claims of each topic and state. It reads up to p_limit open claims of each topic, and
--- as many again from each segment: the oldest under `on_failure: hold`, so that no key in doubt goes unnoticed, and otherwise the
--- latest. It also reads up to p_limit exhausted claims, and the latest p_released other released
--- ones.
+-- as many again from each segment: the oldest under `on_failure: hold`, so that no key in doubt
+-- goes unnoticed, and otherwise the latest. It also reads up to p_limit exhausted claims, and the
+-- latest p_released other released ones.
 CREATE OR REPLACE FUNCTION dedup.claim_counts(p_topics int[], p_limit int, p_released int, p_now bigint)
   RETURNS TABLE (topic_id int, state text, claims bigint, first_seen bigint)
   LANGUAGE plpgsql STABLE SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off

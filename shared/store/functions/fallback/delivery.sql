@@ -61,9 +61,7 @@ CREATE OR REPLACE FUNCTION dedup.remove_delivered(p_digests uuid[], p_fences big
 DECLARE
   v_segment int;
 BEGIN
-  FOR v_segment IN
-    SELECT s.segment_id FROM dedup.segments s WHERE s.state IN ('open', 'next', 'sealed')
-  LOOP
+  FOR v_segment IN SELECT s.segment_id FROM dedup.unfrozen_segments() s LOOP
     DELETE FROM dedup.claims c USING unnest(p_digests, p_fences) delivered(digest, fence)
      WHERE c.segment_id = v_segment AND c.digest = delivered.digest AND c.fence = delivered.fence;
   END LOOP;

@@ -140,8 +140,7 @@ BEGIN
            ORDER BY j.ends_ms LIMIT 1000) oldest;
   IF v_digests IS NULL THEN RETURN; END IF;
   PERFORM dedup.lock_layout();
-  v_segments := ARRAY(
-    SELECT s.segment_id FROM dedup.segments s WHERE s.state IN ('open', 'next', 'sealed'));
+  v_segments := ARRAY(SELECT s.segment_id FROM dedup.unfrozen_segments() s);
   FOREACH v_segment IN ARRAY v_segments LOOP
     UPDATE dedup.claims c SET meta = dedup.released_meta(c.meta)
       FROM unnest(v_digests, v_fences) abandoned(digest, fence), dedup.segments s
