@@ -151,12 +151,16 @@ const GATE: &str = "
 /// Checks new keys on the first instance until a direct statement waits at the [`GATE`]. Runs `meanwhile` with that key, and then returns
 /// the check's response.
 async fn check_around(testbed: &Testbed, topic: &str, meanwhile: impl AsyncFnOnce(&str)) -> Reply {
+    post_around(testbed, &format!("/v1/topics/{topic}/checks"), |key| json!({"key": key}), meanwhile).await
+}
+
+async fn post_around(testbed: &Testbed, path: &str, request: impl Fn(&str) -> Value, meanwhile: impl AsyncFnOnce(&str)) -> Reply {
     let region = testbed.region("eu");
     let owner = region.postgres.connect("dedup_owner").await;
     owner.batch_execute(GATE).await.unwrap();
     for n in 0..100 {
-        let (url, path, key) = (region.instances[0].url(), format!("/v1/topics/{topic}/checks"), format!("eu:{n}"));
-        let request = json!({"key": key});
+        let (url, path, key) = (region.instances[0].url(), path.to_owned(), format!("eu:{n}"));
+        let request = request(&key);
         let check = tokio::spawn(async move { post_within(30_000, &url, &path, request).await });
         let waits = "SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = 77 AND NOT granted";
         wait_until("the check ends or waits", Duration::from_secs(30), || async {
@@ -210,6 +214,70 @@ fn p1_a_direct_insert_gets_a_higher_fence_than_a_grant_that_was_forgotten_meanwh
         let fence = delayed.await.is("first").text("fence");
         assert!(fence > forgotten.1, "{forgotten:?}, then {fence}");
         assert_eq!(check(&other, &topic, json!({"key": forgotten.0})).await.is("duplicate").text("fence"), fence);
+        testbed.stop().await.unwrap();
+    });
+}
+
+/// The statement's snapshot still shows the forgotten keys as done. There are several, so that some follow the new key in digest order.
+#[test]
+fn keys_that_are_forgotten_during_a_statement_hide_no_other_key_of_its_batch() {
+    run(async {
+        let testbed = without_caches(2).await;
+        let other = testbed.region("eu").instances[1].url();
+        let topic = topic(&other, "mixed").await;
+        let done: Vec<String> = (0..8).map(|n| format!("eu:done-{n}")).collect();
+        for key in &done {
+            check(&other, &topic, json!({"key": key})).await.is("first");
+        }
+        claim(&other, &topic, json!({"key": "eu:running", "lease_ms": 600_000})).await.is("first");
+        let request = |new: &str| {
+            let keys = [new, "eu:running"].into_iter().chain(done.iter().map(String::as_str));
+            json!({"items": keys.map(|key| json!({"key": key})).collect::<Vec<_>>()})
+        };
+        let forget_done = async |_: &str| {
+            for key in &done {
+                let forgotten = post(&other, &format!("/v1/topics/{topic}/records/forget"), json!({"key": key, "reason": "test"})).await;
+                assert_eq!(forgotten.status, 200);
+            }
+        };
+        let batch = post_around(&testbed, &format!("/v1/topics/{topic}/claims/batch"), request, forget_done).await;
+        let results = batch.body["results"].as_array().unwrap();
+        assert_eq!([&results[0]["verdict"], &results[1]["verdict"]], ["first", "in_progress"]);
+        assert_ne!(results[0]["replayed"], true, "the call was sent again");
+        for (key, result) in done.iter().zip(&results[2..]) {
+            let now = if result["verdict"] == "first" { "in_progress" } else { "first" };
+            claim(&other, &topic, json!({"key": key})).await.is(now);
+        }
+        testbed.stop().await.unwrap();
+    });
+}
+
+/// P1: both statements obey the guard that `p1_an_outdated_version_decides_nothing` tests.
+#[test]
+fn p1_an_outdated_statement_leaves_its_keys_to_the_general_function() {
+    run(async {
+        let testbed = without_caches(1).await;
+        let (url, owner) = (testbed.region("eu").instances[0].url(), testbed.region("eu").postgres.connect("dedup_owner").await);
+        owner.batch_execute(LOG_WRITES).await.unwrap();
+        let topic = topic(&url, "outdated").await;
+        let direct_writes_of_a_pair = async || {
+            let first = claim(&url, &topic, json!({"key": format!("eu:{}", Uuid::new_v4())})).await.is("first");
+            assert_eq!(complete(&url, &first.text("claim_token")).await.status, 200);
+            owner
+                .query("SELECT FROM dedup.writes WHERE fence = $1 AND stack !~ 'SQL statement'", &[&first.text("fence")])
+                .await
+                .unwrap()
+                .len()
+        };
+        wait_until("both statements are in use", Duration::from_secs(60), || async {
+            if direct_writes_of_a_pair().await == 2 { Ok(()) } else { Err("a SQL function has written".into()) }
+        })
+        .await;
+        let guard: String = owner.query_one("SELECT pg_get_functiondef('dedup.unchanged_home'::regproc)", &[]).await.unwrap().get(0);
+        owner.batch_execute(&guard.replace("layout.version = p_version", "layout.version <> p_version")).await.unwrap();
+        for _ in 0..10 {
+            assert_eq!(direct_writes_of_a_pair().await, 0);
+        }
         testbed.stop().await.unwrap();
     });
 }

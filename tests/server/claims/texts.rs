@@ -1,6 +1,8 @@
 //! The key, owner and note of a claim are the same whether its text is in its own row or in `dedup.claim_texts`.
 
-use dedup_testbed::Testbed;
+use std::time::Duration;
+
+use dedup_testbed::{Testbed, wait_until};
 use serde_json::{Value, json};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -33,6 +35,17 @@ impl Home {
     /// Moves all texts out of the claims' rows, as a forget job does.
     async fn move_texts(&self) {
         self.owner.batch_execute("SELECT dedup.lock_and_index_claims(ARRAY(SELECT digest FROM dedup.claims))").await.unwrap();
+    }
+
+    /// Seals the claims' segment, and returns a session of the owner.
+    async fn rotate(&self) -> Client {
+        let janitor = self.testbed.region("eu").postgres.connect("dedup_owner").await;
+        wait_until("the segment is sealed", Duration::from_secs(60), || async {
+            let outcome: String = janitor.query_one("CALL dedup.rotate_v1(NULL)", &[]).await.unwrap().get(0);
+            if outcome == "rotated" { Ok(()) } else { Err(outcome) }
+        })
+        .await;
+        janitor
     }
 
     /// Returns the number of texts in the claims' rows, and in `dedup.claim_texts`.
@@ -149,6 +162,56 @@ fn a_snapshot_from_before_a_text_moved_cannot_leave_it_behind() {
         application.execute("SELECT dedup.complete($1)", &[&home.tokens[0]]).await.unwrap();
         application.batch_execute("COMMIT").await.unwrap();
         assert_eq!(home.stored().await, (0, 99));
+        home.testbed.stop().await.unwrap();
+    });
+}
+
+const CARRY: &str = "SELECT dedup.carry_v1(1, ARRAY(SELECT digest FROM dedup.claims))";
+
+#[test]
+fn a_text_that_is_moved_while_its_claim_is_carried_stays_in_one_place() {
+    run(async {
+        let home = Home::start().await;
+        let janitor = home.rotate().await;
+        janitor.batch_execute(&format!("BEGIN; {CARRY}")).await.unwrap();
+        let commit_once_waited_for = async {
+            wait_until("the move waits for the carry", Duration::from_secs(60), || async {
+                let waits = "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))";
+                if janitor.query(waits, &[]).await.unwrap().is_empty() { Err("nothing waits".into()) } else { Ok(()) }
+            })
+            .await;
+            janitor.batch_execute("COMMIT").await.unwrap();
+        };
+        tokio::join!(home.move_texts(), commit_once_waited_for);
+        assert_eq!((home.stored().await, home.listed("in_progress").await), ((100, 0), running(0..CLAIMS)));
+        home.testbed.stop().await.unwrap();
+    });
+}
+
+/// A conflict with another region's claim, which may be reported later, names both owners.
+#[test]
+fn an_expired_claim_leaves_its_owner_for_conflicts() {
+    run(async {
+        let home = Home::start().await;
+        let expire = "DELETE FROM dedup.reconciled; UPDATE dedup.claims SET expires = first_seen, ends = first_seen";
+        home.rotate().await.batch_execute(&format!("{expire}; {CARRY}")).await.unwrap();
+        let owners = home.owner.query_one("SELECT count(DISTINCT owner) FROM dedup.past_grants", &[]).await.unwrap();
+        assert_eq!((home.stored().await, owners.get::<_, i64>(0)), ((0, 0), 100));
+        home.testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn a_recovery_that_replaces_a_claim_deletes_its_text() {
+    run(async {
+        let home = Home::start().await;
+        home.move_texts().await;
+        let refill = "
+            SELECT dedup.refill_lines_v1('{\"source\": \"eu\"}', ARRAY(
+              SELECT dedup.row_line('claims', to_jsonb(decoded) || jsonb_build_object('meta', dedup.completed_meta(claim.meta, false, false)))
+                FROM dedup.claims claim, dedup.decode_row(claim) decoded LIMIT 10))";
+        home.owner.batch_execute(refill).await.unwrap();
+        assert_eq!((home.stored().await, home.listed("in_progress").await.len()), ((0, 90), 90));
         home.testbed.stop().await.unwrap();
     });
 }

@@ -192,6 +192,32 @@ fn the_migration_names_converted_topics_and_keeps_a_function_with_a_familiar_nam
     });
 }
 
+/// A janitor that is stopped for the upgrade can leave one segment's table detached, and another's half detached.
+#[test]
+fn a_home_migrates_while_its_janitor_is_dropping_segments() {
+    run(async {
+        let release = Release::all().into_iter().find(|release| release.0.ends_with("daa9c66")).unwrap();
+        let deployment = Deployment::restored(&release).await;
+        let (janitor, reader) = (deployment.eu().connect("postgres").await, deployment.eu().connect("postgres").await);
+        let tables = "
+            CREATE TABLE dedup.claims_s1 (LIKE dedup.claims);
+            CREATE TABLE dedup.claims_s2 PARTITION OF dedup.claims FOR VALUES IN (2);
+            ALTER TABLE dedup.claims_s1 OWNER TO dedup_janitor;
+            ALTER TABLE dedup.claims_s2 OWNER TO dedup_janitor;
+            SET lock_timeout = '100ms'";
+        janitor.batch_execute(tables).await.unwrap();
+        reader.batch_execute("BEGIN; LOCK dedup.claims IN ACCESS SHARE MODE").await.unwrap();
+        janitor.batch_execute("ALTER TABLE dedup.claims DETACH PARTITION dedup.claims_s2 CONCURRENTLY").await.unwrap_err();
+        reader.batch_execute("COMMIT").await.unwrap();
+        assert_eq!(reader.query("SELECT FROM pg_inherits WHERE inhdetachpending", &[]).await.unwrap().len(), 1);
+
+        let _instance = deployment.migrate_and_serve().await;
+        deployment.replay("after_migration").await;
+        janitor.batch_execute("RESET lock_timeout; ALTER TABLE dedup.claims DETACH PARTITION dedup.claims_s2 FINALIZE").await.unwrap();
+        janitor.batch_execute("DROP TABLE dedup.claims_s1, dedup.claims_s2").await.unwrap();
+    });
+}
+
 #[test]
 fn exports_import_with_their_verdicts() {
     run(async {
