@@ -10,7 +10,7 @@ cd "$(dirname "$0")/../.."
 filters='sql_callers:: homes::safeguards:: homes::providers:: claims::stored_rows:: claims::races:: claims::windows::
     claims::leases:: admin::stats:: incidents:: cold:: janitor:: maintenance::import maintenance::export::
     maintenance::damaged_exports:: maintenance::streams:: homes::routing:: homes::tls:: claims::key_identity::
-    claims::crashes:: claims::unknown_outcomes:: admin::open_claims::'
+    claims::crashes:: claims::unknown_outcomes:: admin::open_claims:: claims::direct_statements:: claims::texts::'
 
 # Copy the executables, so that a build during this long run does not change them.
 make_work_dir

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio_postgres::Client;
 use uuid::Uuid;
 
-use crate::support::api::{Reply, check, claim, complete, post, post_within, put, topic, topic_with};
+use crate::support::api::{Reply, check, claim, complete, metrics, post, post_within, put, series, topic, topic_with};
 use crate::support::harness::{options, run};
 
 /// Starts a deployment in which every request reaches the home.
@@ -218,7 +218,7 @@ fn p1_a_direct_insert_gets_a_higher_fence_than_a_grant_that_was_forgotten_meanwh
     });
 }
 
-/// The statement's snapshot still shows the forgotten keys as done. There are several, so that some follow the new key in digest order.
+/// The statement's snapshot still shows the forgotten keys as done.
 #[test]
 fn keys_that_are_forgotten_during_a_statement_hide_no_other_key_of_its_batch() {
     run(async {
@@ -229,9 +229,16 @@ fn keys_that_are_forgotten_during_a_statement_hide_no_other_key_of_its_batch() {
         for key in &done {
             check(&other, &topic, json!({"key": key})).await.is("first");
         }
-        claim(&other, &topic, json!({"key": "eu:running", "lease_ms": 600_000})).await.is("first");
+        // Only the general function returns a stored result.
+        let token = claim(&other, &topic, json!({"key": "eu:stored"})).await.is("first").text("claim_token");
+        assert_eq!(
+            post(&other, "/v1/claims/complete", json!({"claim_token": token, "outcome": "succeeded", "result": {"body": "paid"}}))
+                .await
+                .status,
+            200
+        );
         let request = |new: &str| {
-            let keys = [new, "eu:running"].into_iter().chain(done.iter().map(String::as_str));
+            let keys = [new, "eu:stored"].into_iter().chain(done.iter().map(String::as_str));
             json!({"items": keys.map(|key| json!({"key": key})).collect::<Vec<_>>()})
         };
         let forget_done = async |_: &str| {
@@ -242,8 +249,10 @@ fn keys_that_are_forgotten_during_a_statement_hide_no_other_key_of_its_batch() {
         };
         let batch = post_around(&testbed, &format!("/v1/topics/{topic}/claims/batch"), request, forget_done).await;
         let results = batch.body["results"].as_array().unwrap();
-        assert_eq!([&results[0]["verdict"], &results[1]["verdict"]], ["first", "in_progress"]);
-        assert_ne!(results[0]["replayed"], true, "the call was sent again");
+        assert_eq!([&results[0]["verdict"], &results[1]["verdict"]], ["first", "duplicate"]);
+        let counters = metrics(&testbed.region("eu").instances[0].url()).await;
+        assert!(counters.contains("dedup_home_unknown_outcomes_total"));
+        assert!(series(&counters, "dedup_home_unknown_outcomes_total", &[]) < 1.0, "the call was sent again");
         for (key, result) in done.iter().zip(&results[2..]) {
             let now = if result["verdict"] == "first" { "in_progress" } else { "first" };
             claim(&other, &topic, json!({"key": key})).await.is(now);
