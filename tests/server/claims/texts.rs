@@ -169,7 +169,7 @@ fn a_snapshot_from_before_a_text_moved_cannot_leave_it_behind() {
 const CARRY: &str = "SELECT dedup.carry_v1(1, ARRAY(SELECT digest FROM dedup.claims))";
 
 #[test]
-fn a_text_that_is_moved_while_its_claim_is_carried_stays_in_one_place() {
+fn a_text_that_is_moved_while_its_claim_is_carried_is_stored_once() {
     run(async {
         let home = Home::start().await;
         let janitor = home.rotate().await;
