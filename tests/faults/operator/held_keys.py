@@ -152,7 +152,7 @@ def reshard_held(world: World) -> None:
     for key in single:
         resolve = topic.keys_command("resolve", f"--as succeeded {key}")
         topic.dedup(resolve, SUCCESS, f"{key}: resolved attempt 1")
-        topic.dedup(resolve, FAILURE, "no unfinished record")
+        topic.dedup(resolve, FAILURE, "this key is completed")
     resolve = topic.keys_command("resolve", f"--file {topic.write('held.txt', batch)} --as")
     topic.dedup_twice(f"{resolve} retry", FAILURE, *lines(batch, "failed: it names no attempt"))
     topic.dedup(f"{resolve} succeeded", SUCCESS, *lines(batch, "resolved (in_doubt)"))
