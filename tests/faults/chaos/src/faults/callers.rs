@@ -1,6 +1,5 @@
 //! Faults that consist of the behaviour or the number of callers.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use dedup_checker::CallResult;
@@ -61,8 +60,8 @@ pub async fn hang_up(workload: &Workload, rng: &mut StdRng) {
     sleep(Duration::from_millis(20)).await;
 }
 
-/// Creates a topic, and then claims keys, updates it twice with the same `ETag` and deletes it, concurrently on random instances. A home
-/// may accept at most one update, and the deletion must fail if a key was granted.
+/// Creates a topic, and then claims keys, updates it twice with the same `ETag` and deletes it, concurrently on random instances. At most
+/// one update may succeed, and the deletion must fail if a key was granted.
 pub async fn topics(workload: &Workload, rng: &mut StdRng, round: usize) {
     let (http, name) = (&workload.http, format!("chaos-own-{}-{round}", workload.seed));
     let Some((200 | 202, _, Some(tag))) =
@@ -102,24 +101,9 @@ pub async fn topics(workload: &Workload, rng: &mut StdRng, round: usize) {
     if deleted.as_ref().is_some_and(|(status, ..)| *status == 200) && firsts > 0 {
         http.recorder.anomaly(format!("{name} was deleted despite {firsts} grants: {deleted:?}"));
     }
-    if changed > 1 && !were_accepted_by_two_homes(workload, &name).await {
+    if changed > 1 {
         http.recorder.anomaly(format!("two updates of {name} with the ETag {tag} succeeded: {changes:?}"));
     }
-}
-
-/// Each side of a partition may accept an update (`docs/decisions.md`). Only the home that accepts one writes an audit entry.
-async fn were_accepted_by_two_homes(workload: &Workload, topic: &str) -> bool {
-    let mut homes = BTreeSet::new();
-    for node in 0..50 {
-        let page = workload.http.get(node, &format!("/v1/audit?topic={topic}")).await.unwrap_or_default();
-        let updates = page["entries"].as_array().into_iter().flatten().filter(|entry| entry["action"] == "update-topic");
-        homes.extend(updates.map(|entry| entry["home_region"].to_string()));
-        if homes.len() > 1 {
-            return true;
-        }
-        sleep(Duration::from_millis(100)).await;
-    }
-    false
 }
 
 /// Sends hundreds of concurrent requests for one key. It sends fewer claims than checks, so that the search stays feasible.
